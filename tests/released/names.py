@@ -26,9 +26,30 @@ import msgspec
 
 from .program import LAST_COMMIT, run_here_or_there
 
-# The documented packages, and the functions that the docstring of `dfs_core.server` names.
 PACKAGES = ("dfs_core.client", "dfs_core.local", "dfs_core.server")
-FUNCTIONS = ("dfs_core.server.founding.init", "dfs_core.server.joining.join", "dfs_core.client.tree.walk")
+# Names that release 0.8.0 documented by an inner path: in docs/client.md, and in the docstring of `dfs_core.server`.
+INNER_PATHS = (
+    "dfs_core.client.connecting.Connecting",
+    "dfs_core.client.excluding.Excluded",
+    "dfs_core.client.excluding.Rules",
+    "dfs_core.client.storing.Progress",
+    "dfs_core.client.storing.Source",
+    "dfs_core.client.tree.Walked",
+    "dfs_core.client.tree.walk",
+    "dfs_core.client.writing.Afterwards",
+    "dfs_core.encoding.alert_messages.AlertTried",
+    "dfs_core.encoding.alert_messages.AlertsListed",
+    "dfs_core.encoding.alert_messages.Receiver",
+    "dfs_core.encoding.control_messages.SmallContent",
+    "dfs_core.encoding.message.Message",
+    "dfs_core.encoding.upkeep_messages.LockFound",
+    "dfs_core.encoding.upkeep_messages.SecretEpochsListed",
+    "dfs_core.encoding.upkeep_messages.SecretRotated",
+    "dfs_core.encoding.upkeep_messages.SnapshotsListed",
+    "dfs_core.server.founding.init",
+    "dfs_core.server.joining.join",
+    "dfs_core.transport.link.Link",
+)
 _USED_BY_SYNTAX = ("__aenter__", "__aexit__", "__aiter__", "__enter__", "__exit__", "__iter__")
 DEPTH = 5  # of the JSON that is broken into lines
 _PRIVATE_VARIABLES = {"DFS_CONTROL"}  # no program reads it
@@ -36,7 +57,8 @@ _PRIVATE_VARIABLES = {"DFS_CONTROL"}  # no program reads it
 
 def listed() -> dict[str, Any]:
     return {
-        "python": {**{name: _package(name) for name in PACKAGES}, "functions": _functions()},
+        "python": {**{name: _package(name) for name in PACKAGES}, "inner paths": _inner_paths()},
+        "defined in": _defining_modules(),
         "exit codes": _exit_codes(),
         "dfs-core": _dfs_core(),
         "dfs-tui": _dfs_tui(),
@@ -55,11 +77,22 @@ def _package(name: str) -> dict[str, Any]:
     return {each: _described(getattr(package, each)) for each in package.__all__}
 
 
-def _functions() -> dict[str, Any]:
+def _inner_paths() -> dict[str, Any]:
     found = {}
-    for name in FUNCTIONS:
-        module, _, function = name.rpartition(".")
-        found[name] = _described(getattr(importlib.import_module(module), function))
+    for path in INNER_PATHS:
+        module, _, name = path.rpartition(".")
+        found[path] = _described(getattr(importlib.import_module(module), name))
+    return found
+
+
+def _defining_modules() -> dict[str, str]:
+    """Map each exported class and function to the module that defines it. Editors and pickles use that path."""
+    found = {}
+    for package in map(importlib.import_module, PACKAGES):
+        for name in package.__all__:
+            module = getattr(getattr(package, name), "__module__", "")
+            if module.startswith("dfs_core."):
+                found[f"{package.__name__}.{name}"] = module
     return found
 
 

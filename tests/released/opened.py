@@ -20,6 +20,7 @@ ARCHIVES = {  # state → archive, and the release that left it
     "killed": "format-1",
     "held": "held",  # 0.3.0
     "buckets": "buckets",  # 0.4.0
+    "synced": "synced",  # 0.8.0
 }
 WRITTEN: Mapping[str, Any] = json.loads((HERE / "format-1.json").read_text())  # state → key → versions, oldest first
 

@@ -61,6 +61,9 @@ check . tree
 diff tree --from 1d
 doctor
 du
+copies tree 2 --yes
+copies
+free
 lost
 queue
 sync . tree

@@ -15,7 +15,8 @@ from tests.support.forking import forked
 COMMIT = "c49915cb2f4a93cd9a064b662b6861593df71c37"  # version 0.1.0
 SECOND_COMMIT = "5a0fa7bd1faa2222746211b0ead223d229ca1386"  # version 0.2.0
 FOURTH_COMMIT = "16a8d6f9bd6d25b3a87b4c0e6340fd757d1e67cb"  # version 0.4.0
-LAST_COMMIT = "a4c9192a2a170577d792c8a46658d50b6a540556"  # version 0.7.0
+EIGHTH_COMMIT = "382be9bc8f77b14ead715632edf971796ec4eed8"  # version 0.8.0
+LAST_COMMIT = EIGHTH_COMMIT
 ROOT = Path(__file__).parents[2]
 
 

@@ -1,8 +1,12 @@
 """What the released program stored opens whole with today's: keys, versions, bytes, dates, modes, settings."""
 
 import asyncio
+import contextlib
 import json
+import os
+import sqlite3
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,6 +22,7 @@ from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
 from .acting import content
 from .make_buckets import BUCKET, LOCKED, RULES, TAGS, UNTIL
 from .make_buckets import KEPT as HELD
+from .make_synced import DOCUMENTS, FILM, IMPORTED_KEY, sync_daemon
 from .opened import WRITTEN, node_running, unpacked
 
 KEPT, PURGED = ("kept/of-0", "kept/of-700", "kept/of-5000"), ("purged/of-5001", "purged/of-70000")  # held.tar.xz
@@ -155,6 +160,49 @@ def _same_bucket(endpoint: Endpoint) -> None:
         with pytest.raises(ClientError, match="AccessDenied"):
             s3.delete_object(**which)
     assert len(found["Versions"]) == 2
+
+
+async def test_folder_copies_imported_keys_and_synced_folders_of_0_8_0_are_intact(tmp_path):
+    """Deletions propagate only if the state of the last sync is still read; without it, both files would return."""
+    home = await asyncio.to_thread(unpacked, "synced", tmp_path)
+    cli, cluster, documents = Cli(home), LocalCluster(home / "local"), _relocate_synced_folder(home)
+    (status_file,) = (home / "client" / "synced").glob("*.state")
+    listed = json.loads(cli.run("folder", "list", "--json").stdout)
+    assert listed.keys() >= {*json.loads(status_file.read_text()), "path", "key", "direction", "delete"}
+    (documents / "deleted-here").unlink()
+    (documents / "edited").write_bytes(b"another text")
+
+    async def both_sides() -> tuple[set[str], dict[str, bytes]]:
+        entries = [entry async for entry in client.keys("Documents/")]
+        on_disk = {path.name for path in documents.iterdir()}
+        return on_disk, {each.key: await client.retrieve(each.key) for each in entries}
+
+    try:
+        await cluster.up(3)
+        async with clients_of(cluster, "n1") as (client,):
+            assert await client.retrieve(FILM[0]) == FILM[1]
+            assert [folder.copies for folder in (await client.copies("Films")).folders] == [2]
+            assert (await client.find_access(IMPORTED_KEY[0])).secret_access_key == IMPORTED_KEY[1]
+            await client.remove("Documents/deleted-there")
+            in_cluster = {"Documents/kept": DOCUMENTS["kept"], "Documents/edited": b"another text"}
+            with sync_daemon(cli):
+                await eventually(both_sides, lambda found: found == ({"kept", "edited"}, in_cluster))
+    finally:
+        await cluster.down()
+
+
+def _relocate_synced_folder(home: Path) -> Path:
+    """Point the folder list at the unpacked directory, and rename its sync state as 0.8.0 would have named it."""
+    documents, config = (home / "Documents").resolve(), home / "client" / "synced" / "folders.json"
+    (folder,) = json.loads(config.read_text())
+    config.write_text(json.dumps([{**folder, "path": str(documents)}]))
+    (state,) = (home / "client" / "sync").iterdir()
+    with contextlib.closing(sqlite3.connect(state / "agreed.sqlite")) as database, database:
+        database.execute("DELETE FROM mounts")  # on another file system, sync would ask before it deletes
+        for key, mtime_ns in database.execute("SELECT key, mtime_ns FROM agreed"):
+            os.utime(home / key.decode(), ns=(mtime_ns, mtime_ns))  # tar has rounded them
+    state.rename(state.with_name(blake3(f"{folder['cluster']}\0{documents}\0Documents".encode()).hexdigest()[:32]))
+    return documents
 
 
 async def test_the_sheet_of_before_and_a_vault_bring_every_file_back(tmp_path):

@@ -1,6 +1,7 @@
 """Whatever worked with the released program's names, options, fields and exit codes works with today's."""
 
 import ast
+import importlib
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,12 +14,6 @@ from .names import listed
 RELEASED: dict[str, Any] = json.loads(Path(__file__).with_name("names.json").read_text())
 
 SET_BY_FOUNDING = {"copies", "chunk_bytes"}
-MEANT = {
-    # Clusters founded from now on cut longer chunks. Each has the length in its log, and each version in its head.
-    "functions.dfs_core.server.founding.init: chunk_bytes: its default was 1048576",
-    # Nodes on a very busy machine need longer to start.
-    "dfs_core.local.LocalCluster: wait_ready: timeout_s: its default was 30.0",
-}
 
 pytestmark = pytest.mark.xdist_group("names")  # one worker lists them, once
 
@@ -38,7 +33,13 @@ def test_python_names_are_there_and_called_as_before(today):
         for name, released in names.items()
         for trouble in changed(released, today["python"][package].get(name))
     ]
-    assert not set(wrong) - MEANT, "\n".join(wrong)
+    assert not wrong, "\n".join(wrong)
+
+
+def test_exported_names_can_be_imported_from_the_modules_that_defined_them():
+    for path, module in RELEASED["defined in"].items():
+        package, _, name = path.rpartition(".")
+        assert getattr(importlib.import_module(module), name) is getattr(importlib.import_module(package), name)
 
 
 def test_the_command_line_takes_what_it_took(today):

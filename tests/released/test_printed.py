@@ -20,6 +20,7 @@ def test_every_verb_that_has_json_was_run():
     elsewhere = {"local add", "service status"}  # tests/process
     elsewhere |= {"recovery drill", "recovery files", "recovery force-quorum", "recovery restore"}  # the same
     elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing where nothing went wrong
+    elsewhere |= {"folder add", "folder list"}  # test_data.py; both print the same fields
     verbs = json.loads(Path(__file__).with_name("names.json").read_text())["dfs-core"]["verbs"]
     with_json = {verb for verb, options in verbs.items() if {"names": ["--json"], "type": "boolean"} in options}
     assert {verb for verb in with_json if not any(f"{line} ".startswith(f"{verb} ") for line in RELEASED)} == elsewhere
