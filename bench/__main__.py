@@ -12,11 +12,11 @@ MEASUREMENTS = (
     "transfers",
     "endpoint",
     "growth",
-    "comparing",
+    "unchanged_sync",
     "dashboard",
     "placement",
-    "chatter",
-    "healing",
+    "idle_traffic",
+    "repair",
 )
 RESULTS = Path(__file__).parent / "results"
 

@@ -1,9 +1,9 @@
 """How quick the dashboard is: to start, to answer a key, to show a hundred thousand keys, and how little it costs.
 
 `python -m bench.dashboard [ROUNDS]`. The first part runs the real program in a pseudo-terminal: on three real nodes of
-its own for what is started, idle and killed, on a recording for what moves, so that no node's work counts.
-The second drives the app with 100,000 keys, in a process of its own (`bench.answering`). Medians; targets are those of
-the design for an idle machine, and each line says whether its target is met.
+its own for what is started, idle and killed, on a recording for what moves, so that no node's work counts. The second
+drives the app with 100,000 keys, in a process of its own (`bench.key_latency`). Medians; targets are those of the
+design for an idle machine, and each line says whether its target is met.
 """
 
 from __future__ import annotations
@@ -163,7 +163,7 @@ def on_a_recording(rounds: int) -> list[Figure]:
 
 
 def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
-    """What `bench.answering` measures inside the program, with all around it, also what reads the terminal here."""
+    """What `bench.key_latency` measures inside the program, with all around it, also what reads the terminal here."""
     child = terminal("--replay", recording, home=home)
     child.expect(b"HEALTHY")
     drain(child, 3.0)
@@ -194,7 +194,7 @@ def in_a_terminal(rounds: int, recording: str, home: str) -> list[Figure]:
 
 
 def with_many_keys(rounds: int) -> list[str]:
-    command = [sys.executable, "-m", "bench.answering", str(rounds)]
+    command = [sys.executable, "-m", "bench.key_latency", str(rounds)]
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
 
 

@@ -18,13 +18,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from pathlib import Path
 
-from dfs_core.client.folders.batches import GROUP_FILES, GROUPS_IN_FLIGHT
+from dfs_core.client.folders.common import GROUP_FILES, GROUPS_IN_FLIGHT
 from dfs_core.encoding.control_messages import FileStored
 from dfs_core.limits import CHUNK_BYTES_DEFAULT, GROUP_BYTES_MAX
 from dfs_core.model.ids import NodeId, VersionId
-from dfs_core.replication.files.retrieving_together import retrieved_together
-from dfs_core.replication.files.storing import BytesSource, StoreRequest
-from dfs_core.replication.files.storing_together import NewFile, store_together
+from dfs_core.replication.files.batch_reader import retrieved_together
+from dfs_core.replication.files.batch_writer import NewFile, store_together
+from dfs_core.replication.files.writer import BytesSource, StoreRequest
 from tests.simulation.cluster import SimCluster, SimNode, run_simulated
 from tests.support.memory_network import Pipe
 

@@ -44,8 +44,8 @@ from statistics import median, quantiles
 from typing import Any, NamedTuple, Protocol
 
 from bench.homes_lab import HOMES, Lab
-from dfs_core.client.exchanging import exchange
-from dfs_core.client.writing import put_new
+from dfs_core.client.atomic_swap import exchange
+from dfs_core.client.local_writer import put_new
 
 NAMES = {1: "desk", 2: "laptop", 3: "attic"}
 LAPTOP, ATTIC = 2, 3

@@ -6,7 +6,7 @@ import os
 import sys
 
 from dfs_core import __version__
-from dfs_core.startup import importing, prepare
+from dfs_core.util.startup import importing, prepare
 
 
 def main() -> None:

@@ -33,9 +33,9 @@ from dfs_core.client import (
     SyncClient,
     VersionChanged,
 )
-from dfs_core.client.connecting import concerns_all, lasting
-from dfs_core.client.names import folder_key, is_folder_key
-from dfs_core.client.sync import run
+from dfs_core.client.blocking import run
+from dfs_core.client.connection import concerns_all, lasting
+from dfs_core.client.filenames import folder_key, is_folder_key
 from dfs_core.client.tree import FOLDER_MODE
 
 Result = TypeVar("Result")

@@ -43,16 +43,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
         print(f"dfs-tui {__version__}")
         return 0
     if arguments is None:
-        from dfs_core.startup import prepare
+        from dfs_core.util.startup import prepare
 
         prepare()
     if options.keys:
-        from dfs_tui.keys import markdown
+        from dfs_tui.keymap import markdown
 
         print(markdown(), end="")
         return 0
     if options.print_settings:
-        from dfs_tui.app.settings import printed
+        from dfs_tui.app.config import printed
 
         print(printed(), end="")
         return 0
@@ -61,7 +61,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
         code = serve.main(options.web, without_web(sys.argv[1:] if arguments is None else arguments), "dfs")
         if first_label(options) == LOCAL and not code:
-            from dfs_tui.start.shutdown import still_running
+            from dfs_tui.startup.shutdown import still_running
 
             if line := still_running():
                 print(line, file=sys.stderr)
@@ -138,10 +138,10 @@ def between(low: int, high: int) -> Callable[[str], int]:
 
 
 def _run(options: argparse.Namespace) -> int:
-    from dfs_tui.kit.cells import ASCII, UNICODE
-    from dfs_tui.kit.format import Terminal
-    from dfs_tui.start.first_picture import FirstPicture
-    from dfs_tui.start.shutdown import Shutdown
+    from dfs_tui.startup.shutdown import Shutdown
+    from dfs_tui.startup.splash import FirstPicture
+    from dfs_tui.widgets.cells import ASCII, UNICODE
+    from dfs_tui.widgets.format import Terminal
 
     recorder = _recorder(options.record) if options.record else None
     if options.record and recorder is None:
@@ -153,11 +153,11 @@ def _run(options: argparse.Namespace) -> int:
     with Shutdown(opening.restore, is_process=True) as ending, opening:
         gc.disable()  # until everything is imported: modules are never freed
         from dfs_core.local import DfsError
-        from dfs_tui.app.bridge import Bridge
         from dfs_tui.app.dashboard import DfsApp
+        from dfs_tui.app.event_bridge import Bridge
         from dfs_tui.cluster.source import SystemClock
-        from dfs_tui.start import running
-        from dfs_tui.start.capabilities import Capabilities
+        from dfs_tui.startup import run
+        from dfs_tui.startup.terminal_capabilities import Capabilities
 
         clock = SystemClock()
         try:
@@ -191,7 +191,7 @@ def _run(options: argparse.Namespace) -> int:
             app.bridge.tap = recorder.take
         tells_nodes = any(each.label == LOCAL for each in clusters) and not in_browser(os.environ)
         ending.last_message = partial(last_message, app, tells_nodes=tells_nodes)
-        running.run(app, opening, ending)
+        run.run(app, opening, ending)
     if recorder is not None:
         recorder.close()
         if recorder.trouble:
@@ -201,8 +201,8 @@ def _run(options: argparse.Namespace) -> int:
 
 def last_message(app: DfsApp, *, tells_nodes: bool) -> str:
     """What to print at the very end: opened files with changes that are not stored, and which nodes still run."""
-    from dfs_core.words import escaped
-    from dfs_tui.start.shutdown import still_running
+    from dfs_core.util.format import escaped
+    from dfs_tui.startup.shutdown import still_running
 
     unstored = [
         f"dfs-tui: your changes are not stored; copy this file before the machine restarts: {escaped(str(path))}"
@@ -247,8 +247,8 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     machine has a node.
     """
     from dfs_core.local import local_root, own_node
-    from dfs_tui.cluster import places
-    from dfs_tui.kit.format import printable
+    from dfs_tui.cluster import connect as places
+    from dfs_tui.widgets.format import printable
 
     found = [Cluster("demo", places.demo)] if options.demo else []
     for folder in options.data_dir or ():
@@ -273,13 +273,13 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
 
 
 def _own_cluster(folder: Path) -> Cluster:
-    from dfs_tui.cluster.places import attached
+    from dfs_tui.cluster.connect import attached
 
     return Cluster(OWN, partial(attached, data_dir=str(folder), label=OWN), str(folder))
 
 
 def _local_cluster(options: argparse.Namespace) -> Cluster:
-    from dfs_tui.cluster.places import local
+    from dfs_tui.cluster.connect import local
 
     nodes, start = options.nodes or NODES, not options.read_only
     return Cluster(LOCAL, partial(local, nodes=nodes, base_port=options.base_port, start=start), "")
@@ -290,8 +290,8 @@ def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Clu
     if options.demo or options.replay:
         return []
     from dfs_core.local import DfsError, local_root, own_node
-    from dfs_core.places import read_cluster
-    from dfs_tui.cluster.places import source_at
+    from dfs_core.paths import read_cluster
+    from dfs_tui.cluster.connect import source_at
 
     found = []
     with contextlib.suppress(DfsError):  # what cannot be read is no cluster of this user

@@ -12,28 +12,13 @@ from pathlib import Path
 import click
 import msgspec
 
+from dfs_core.cli.commands.queue import Job
 from dfs_core.cli.main import ALIASES, SECTIONS, dfs_core_command
-from dfs_core.cli.queueing import Job
 from dfs_core.cli.run import EXIT_CODES, MEANINGS
-from dfs_core.client.folders.check import Unlike
-from dfs_core.client.folders.run import Synced
-from dfs_core.client.synced.state import FolderState
-from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
-from dfs_core.encoding.control_messages import (
-    ChunkHolders,
-    CollectReported,
-    FileStored,
-    Invited,
-    KeyDetail,
-    KeyEntry,
-    NodeStatus,
-    OperatorStatus,
-    PeerStatus,
-    SettingEntry,
-    Transfer,
-)
-from dfs_core.encoding.space_messages import FolderCopies
-from dfs_core.encoding.upkeep_messages import (
+from dfs_core.client.folders.check import Mismatch
+from dfs_core.client.folders.sync_run import Synced
+from dfs_core.client.sync_service.state import FolderState
+from dfs_core.encoding.admin_messages import (
     AccessEntry,
     AccessKey,
     FileMended,
@@ -53,6 +38,21 @@ from dfs_core.encoding.upkeep_messages import (
     SnapshotEntry,
     WorkerStatus,
 )
+from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
+from dfs_core.encoding.control_messages import (
+    ChunkHolders,
+    CollectReported,
+    FileStored,
+    Invited,
+    KeyDetail,
+    KeyEntry,
+    NodeStatus,
+    OperatorStatus,
+    PeerStatus,
+    SettingEntry,
+    Transfer,
+)
+from dfs_core.encoding.space_messages import FolderCopies
 from dfs_core.local import LocalNode
 
 PLACE = Path(__file__).with_name("cli.md")
@@ -494,7 +494,7 @@ MEANINGS_OF_FIELDS: dict[type[msgspec.Struct], dict[str, str]] = {
         "created_ms": "when it was created, milliseconds since 1970",
         "made_by": "id of the operator who created it; empty: created on a node's machine, or unknown",
     },
-    Unlike: {
+    Mismatch: {
         "kind": "`added` (only in the folder), `removed` (only in the store) or `changed`",
         "key": "its key",
         "path": "its path; empty if it is only in the store",
@@ -561,7 +561,7 @@ PRINTED: list[tuple[str, type[msgspec.Struct], dict[str, str]]] = [
         FileStored,
         {"path": "the path that was read", "unchanged": "it was already stored and skipped"},
     ),
-    ("`check --json`: one object a file that is not the same", Unlike, {}),
+    ("`check --json`: one object a file that is not the same", Mismatch, {}),
     ("`sync --json`: one object a file that was not the same, also with `--dry-run`", Synced, {}),
     ("`status --json`: one object", NodeStatus, {}),
     ("An item of `transfers` in `status --json`", Transfer, {}),

@@ -21,7 +21,7 @@ import msgspec
 
 import dfs_core.client
 from dfs_core.client import Client, DfsError, SyncClient
-from dfs_core.encoding import control_messages, upkeep_messages
+from dfs_core.encoding import admin_messages, control_messages
 from dfs_core.encoding.messages import declared_in
 
 PLACE = Path(__file__).with_name("client.md")
@@ -157,7 +157,7 @@ def generated() -> str:
     classes = [getattr(dfs_core.client, name) for name in dfs_core.client.__all__]
     classes = [each for each in classes if inspect.isclass(each) and each not in (Client, SyncClient)]
     errors = [each for each in classes if issubclass(each, DfsError)]
-    messages = (*declared_in(control_messages), *declared_in(upkeep_messages))
+    messages = (*declared_in(control_messages), *declared_in(admin_messages))
     replies = {message.reply for message in messages}
     events = [each for each in classes if each in messages and not each.senders and each not in replies]
     values = [each for each in classes if each not in errors and each not in events]

@@ -12,12 +12,12 @@ from pathlib import Path
 import msgspec
 
 from dfs_core.encoding import (
+    admin_messages,
     alert_messages,
     control_messages,
-    finding_messages,
+    lookup_messages,
     peer_messages,
     space_messages,
-    upkeep_messages,
 )
 from dfs_core.encoding.message import Done, Failed
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, declared_in, senders_of, tag_of
@@ -28,8 +28,8 @@ SECTIONS: dict[str, tuple[type[msgspec.Struct], ...]] = {
     "Answers to any request": (Done, Failed),
     "Between nodes": declared_in(peer_messages),
     "Between nodes: Raft": RAFT_MESSAGES,
-    "From clients": (*declared_in(control_messages), *declared_in(finding_messages)),
-    "From clients: health, layout, workers, secrets": declared_in(upkeep_messages),
+    "From clients": (*declared_in(control_messages), *declared_in(lookup_messages)),
+    "From clients: health, layout, workers, secrets": declared_in(admin_messages),
     "Alerts": declared_in(alert_messages),
     "Space": declared_in(space_messages),
 }

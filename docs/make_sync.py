@@ -1,4 +1,4 @@
-"""Write dfs_core/client/sync.pyi from `Client`: `python docs/make_sync.py`. A test says when it is due."""
+"""Write dfs_core/client/blocking.pyi from `Client`: `python docs/make_sync.py`. A test says when it is due."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from dfs_core.client.client import Client
 
 ROOT = Path(__file__).parent.parent
-PLACE = ROOT / "dfs_core/client/sync.pyi"
+PLACE = ROOT / "dfs_core/client/blocking.pyi"
 HEAD = '''"""The types of `SyncClient`. Made by docs/make_sync.py from `Client`."""
 
 from __future__ import annotations

@@ -33,18 +33,18 @@ sys.path.insert(0, str(HERE.parent))
 
 from dfs_core.client import Client  # noqa: E402
 from dfs_core.local import LocalCluster  # noqa: E402
-from dfs_tui.app.bridge import Bridge  # noqa: E402
 from dfs_tui.app.dashboard import DfsApp  # noqa: E402
+from dfs_tui.app.event_bridge import Bridge  # noqa: E402
 from dfs_tui.cluster import choose  # noqa: E402
 from dfs_tui.cluster.source import SystemClock  # noqa: E402
 from dfs_tui.cluster.state import Connection  # noqa: E402
-from dfs_tui.kit.cells import UNICODE  # noqa: E402
-from dfs_tui.kit.confirm import ConfirmDialog  # noqa: E402
-from dfs_tui.kit.place import BrowseDialog  # noqa: E402
-from dfs_tui.kit.table import VirtualTable  # noqa: E402
-from dfs_tui.nodes.adding import AddNodeDialog  # noqa: E402
+from dfs_tui.nodes.add_dialog import AddNodeDialog  # noqa: E402
 from dfs_tui.transfers.state import Transfer  # noqa: E402
-from dfs_tui.transfers.storing import StoreDialog  # noqa: E402
+from dfs_tui.transfers.store_dialog import StoreDialog  # noqa: E402
+from dfs_tui.widgets.cells import UNICODE  # noqa: E402
+from dfs_tui.widgets.confirm_dialogs import ConfirmDialog  # noqa: E402
+from dfs_tui.widgets.path_dialogs import BrowseDialog  # noqa: E402
+from dfs_tui.widgets.table import VirtualTable  # noqa: E402
 
 SIZES = ((120, 36), (80, 24))
 LARGE = (200, 60)  # for the screens that use the room

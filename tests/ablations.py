@@ -21,7 +21,7 @@ SEARCH_SEEDS = 1500
 RAFT, COLLECTING = "the log's core", "collecting"
 BY_SEED = {
     RAFT: "tests/cluster/test_raft_ablation.py::test_a_guarantee_breaks_without_the_rule",
-    COLLECTING: "tests/cluster/test_collecting.py::test_a_chunk_is_lost_without_the_safeguard",
+    COLLECTING: "tests/cluster/test_gc.py::test_a_chunk_is_lost_without_the_safeguard",
 }
 # Below each test, the safeguards that it removes.
 BY_HAND = """\
@@ -57,38 +57,38 @@ tests/cluster/test_raft_scenarios.py::test_without_pre_votes_a_returning_node_de
     pre-vote
 tests/cluster/test_raft_scenarios.py::test_without_measured_round_trips_a_busy_line_changes_the_leader
     elections learn from round trips
-tests/unit/transport/test_wire.py::test_without_small_buffers_a_heartbeat_waits_for_a_chunk
+tests/unit/transport/test_sockets.py::test_without_small_buffers_a_heartbeat_waits_for_a_chunk
     little data waits before a heartbeat
-tests/cluster/test_homes.py::test_without_relays_a_home_that_the_leader_cannot_reach_stores_nothing
+tests/cluster/test_multi_site.py::test_without_relays_a_home_that_the_leader_cannot_reach_stores_nothing
     relays between members that cannot dial each other
-tests/cluster/test_older_copies.py::test_without_each_rule_two_nodes_decide_without_what_was_acknowledged
+tests/cluster/test_rollback.py::test_without_each_rule_two_nodes_decide_without_what_was_acknowledged
     older copies of a node's files: notes in other files
     older copies of a node's files: copied folders
-tests/cluster/test_guests.py::test_if_machines_that_come_and_go_voted_nothing_could_be_stored_while_they_sleep
+tests/cluster/test_intermittent_nodes.py::test_if_machines_that_come_and_go_voted_nothing_could_be_stored_while_they_sleep
     machines that come and go do not vote
-tests/cluster/test_guests.py::test_if_copies_on_machines_that_come_and_go_were_no_extra_ones_they_would_be_missed
+tests/cluster/test_intermittent_nodes.py::test_if_copies_on_machines_that_come_and_go_were_no_extra_ones_they_would_be_missed
     copies on machines that come and go are extra ones
-tests/cluster/test_guests.py::test_without_the_time_that_it_named_a_sleeping_machine_would_be_given_up
+tests/cluster/test_intermittent_nodes.py::test_without_the_time_that_it_named_a_sleeping_machine_would_be_given_up
     a machine is given up after the time that it named
-tests/cluster/test_guests.py::test_if_it_needed_a_second_copy_a_machine_with_a_witness_would_store_nothing_alone
+tests/cluster/test_intermittent_nodes.py::test_if_it_needed_a_second_copy_a_machine_with_a_witness_would_store_nothing_alone
     with a witness, one copy is enough while the other machine is away
-tests/cluster/test_guests.py::test_without_a_witness_one_of_two_machines_stores_nothing_alone
+tests/cluster/test_intermittent_nodes.py::test_without_a_witness_one_of_two_machines_stores_nothing_alone
     a witness votes
-tests/cluster/test_homes.py::test_without_passing_on_small_files_leave_the_leader_once_for_each_far_member
+tests/cluster/test_multi_site.py::test_without_passing_on_small_files_leave_the_leader_once_for_each_far_member
     far members pass log entries on
-tests/cluster/test_homes.py::test_without_the_choice_of_a_leader_it_stays_where_a_relay_is_needed
+tests/cluster/test_multi_site.py::test_without_the_choice_of_a_leader_it_stays_where_a_relay_is_needed
     a leader that reaches all directly
 tests/cluster/test_raft_scenarios.py::test_without_check_quorum_an_isolated_leader_accepts_proposals_for_ever
     check-quorum
 tests/cluster/test_raft_scenarios.py::test_keeping_entries_that_conflict_with_a_snapshot_breaks_log_matching
     a snapshot cuts off entries that do not follow it
-tests/cluster/test_discarding.py::test_without_asking_who_counts_on_them_another_store_fails
+tests/cluster/test_aborted_uploads.py::test_without_asking_who_counts_on_them_another_store_fails
     chunks of a failed store: all nodes are asked who counts on them
-tests/cluster/test_discarding.py::test_without_waiting_for_the_verdict_a_store_that_begins_meanwhile_fails
+tests/cluster/test_aborted_uploads.py::test_without_waiting_for_the_verdict_a_store_that_begins_meanwhile_fails
     chunks of a failed store: a store that begins waits for the verdict
-tests/cluster/test_healing.py::test_a_store_acknowledged_with_one_copy_is_lost_with_one_disk
+tests/cluster/test_repair.py::test_a_store_acknowledged_with_one_copy_is_lost_with_one_disk
     a store waits for W copies
-tests/cluster/test_healing.py::test_a_store_that_counts_unsynced_copies_is_lost_with_the_power_and_one_disk
+tests/cluster/test_repair.py::test_a_store_that_counts_unsynced_copies_is_lost_with_the_power_and_one_disk
     a copy counts once it is synced
 tests/unit/replication/workers/test_surplus.py::test_without_checking_the_own_revision_the_last_two_copies_are_deleted
     a copy is confirmed and deleted under one layout
@@ -106,22 +106,22 @@ tests/simulation/test_witness.py::test_without_each_rule_of_the_witness_some_see
     witness: it hands the leadership over
 tests/unit/replication/test_members.py::test_without_looking_who_is_there_a_change_of_voters_stops_the_cluster
     a voter is demoted only if a majority of the others is there
-tests/cluster/test_past.py::test_without_the_hold_files_are_lost
+tests/cluster/test_vault_hold.py::test_without_the_hold_files_are_lost
     a vault holds what it is ordered to delete
-tests/cluster/test_past.py::test_with_a_record_of_the_newest_snapshot_only_files_are_lost
+tests/cluster/test_vault_hold.py::test_with_a_record_of_the_newest_snapshot_only_files_are_lost
     a vault records the arrival of every catalog snapshot
-tests/unit/store/test_hold.py::test_without_refusing_the_new_a_full_vault_loses_the_past
+tests/unit/store/test_deletion_hold.py::test_without_refusing_the_new_a_full_vault_loses_the_past
     a full vault refuses the new
-tests/unit/store/test_hold.py::test_by_the_wall_clock_a_jump_would_end_the_hold
+tests/unit/store/test_deletion_hold.py::test_by_the_wall_clock_a_jump_would_end_the_hold
     the hold counts running time
-tests/unit/store/test_hold.py::test_without_waiting_for_the_freeing_a_stored_chunk_is_lost
+tests/unit/store/test_deletion_hold.py::test_without_waiting_for_the_freeing_a_stored_chunk_is_lost
     a held chunk is not freed while it is stored again
-tests/cluster/test_collecting.py::test_the_scenario_loses_data_without_the_safeguard
+tests/cluster/test_gc.py::test_the_scenario_loses_data_without_the_safeguard
     re-check at condemn
     as_of at commit
     the fence
     the fence is on disk before anybody is answered
-tests/unit/client/test_synchronising.py::test_without_each_safeguard_sync_loses_what_nobody_deleted
+tests/unit/client/test_folder_sync.py::test_without_each_safeguard_sync_loses_what_nobody_deleted
     sync: a version is only replaced if it was compared
     sync: a file is only deleted if its content is in the history
     sync: only what both sides had can have been removed on one

@@ -35,7 +35,7 @@ from typing import Any
 import pytest
 
 from tests.support import switch
-from tests.support.mutating import PACKAGES, ROOT, Mutant, draw, find, switchable
+from tests.support.mutations import PACKAGES, ROOT, Mutant, draw, find, switchable
 
 RECORD = ROOT / "tests/mutants.json"
 STATE = ROOT / ".mutants"  # what an interrupted call had found out

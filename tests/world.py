@@ -29,9 +29,9 @@ from dfs_core.limits import CHUNK_BYTES_MIN, GIB, MIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.events import Subscription
 from dfs_core.server import Node, NodeConfig
+from dfs_core.server.cluster_init import Founded, init
+from dfs_core.server.cluster_join import join
 from dfs_core.server.environment import Environment
-from dfs_core.server.founding import Founded, init
-from dfs_core.server.joining import join
 from dfs_core.store.base import ChunkStore, Durability
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.exchange import Exchange, Handler

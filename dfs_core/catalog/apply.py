@@ -25,9 +25,10 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
-from dfs_core.catalog import apply_deletion, apply_files, apply_locks, apply_members, contents, copies
-from dfs_core.catalog import apply_members as apply_objects
-from dfs_core.catalog import apply_members as apply_recovery
+from dfs_core.catalog import apply_cluster, apply_files, apply_gc, apply_object_lock, content_index, folder_copies
+from dfs_core.catalog import apply_cluster as apply_objects
+from dfs_core.catalog import apply_cluster as apply_recovery
+from dfs_core.catalog.apply_context import VOID, Applied, Outcomes, Step
 from dfs_core.catalog.schema import (
     CHECKPOINT_PAGES,
     CLUSTER,
@@ -42,8 +43,7 @@ from dfs_core.catalog.schema import (
     Rows,
     open_catalog,
 )
-from dfs_core.catalog.step import VOID, Applied, Outcomes, Step
-from dfs_core.database import open_writable, replace_content, sync_committed, transaction, translated
+from dfs_core.db.connection import open_writable, replace_content, sync_committed, transaction, translated
 from dfs_core.encoding.commands import (
     Abandon,
     Admit,
@@ -94,33 +94,33 @@ DIGESTS_KEPT = 256
 CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much saves no time that can be measured
 
 _CARRY_OUT: dict[type[Any], Callable[[Step, Any], Outcome]] = {
-    Found: apply_members.found,
-    Admit: apply_members.admit,
-    SetMember: apply_members.set_member,
-    SetSetting: apply_members.set_setting,
+    Found: apply_cluster.found,
+    Admit: apply_cluster.admit,
+    SetMember: apply_cluster.set_member,
+    SetSetting: apply_cluster.set_setting,
     Refer: apply_files.refer,
     Abandon: apply_files.abandon,
     Commit: apply_files.commit,
     Remove: apply_files.remove,
     Expire: apply_files.expire,
-    Condemn: apply_deletion.condemn,
-    Forget: apply_deletion.forget,
+    Condemn: apply_gc.condemn,
+    Forget: apply_gc.forget,
     SecretEpoch: apply_recovery.secret_epoch,
     ConfirmSheet: apply_recovery.confirm_sheet,
     KeepSnapshot: apply_recovery.keep_snapshot,
     DropSnapshot: apply_recovery.drop_snapshot,
-    BeginGeneration: apply_deletion.begin_generation,
-    LiftHold: apply_deletion.lift_hold,
-    RaiseLevel: apply_members.raise_level,
-    PlaceOnVaults: apply_members.place_on_vaults,
-    SetPresence: apply_members.set_presence,
+    BeginGeneration: apply_gc.begin_generation,
+    LiftHold: apply_gc.lift_hold,
+    RaiseLevel: apply_cluster.raise_level,
+    PlaceOnVaults: apply_cluster.place_on_vaults,
+    SetPresence: apply_cluster.set_presence,
     GrantAccess: apply_objects.grant_access,
     RevokeAccess: apply_objects.revoke_access,
     EndVersion: apply_objects.end_one_version,
-    MarkRemoved: apply_locks.mark_removed,
-    LockVersion: apply_locks.lock_version,
-    SetCopies: copies.set_copies,
-    Recount: copies.recount,
+    MarkRemoved: apply_object_lock.mark_removed,
+    LockVersion: apply_object_lock.lock_version,
+    SetCopies: folder_copies.set_copies,
+    Recount: folder_copies.recount,
 }
 
 
@@ -161,11 +161,11 @@ class Applier:
         """Load the state from the file, after opening it and after a rollback."""
         with translated(self._path):
             self._connection.execute(FOLDER_INDEX)
-            contents.prepare(self._connection)
+            content_index.prepare(self._connection)
             self._rows = Rows(self._connection)
             self._references = References(self._rows)
             self._outcomes = Outcomes(self._rows)
-            self._newest = contents.Newest(self._rows)
+            self._newest = content_index.Newest(self._rows)
         self._founded = False  # not looked for yet; a cluster that was founded stays so
         self._tell()
 

@@ -15,12 +15,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dfs_core.catalog import contents
-from dfs_core.catalog.apply_deletion import check_not_held, clear_verdicts, verdicts
-from dfs_core.catalog.copies import check_version, copies_now, count_page, waited_for_fewer
+from dfs_core.catalog import content_index
+from dfs_core.catalog.apply_context import (
+    INTEGER_MAX,
+    ChunksUnreferenced,
+    KeyChanged,
+    Step,
+    UploadEnded,
+    require,
+    require_valid,
+)
+from dfs_core.catalog.apply_gc import check_not_held, clear_verdicts, verdicts
+from dfs_core.catalog.folder_copies import check_version, copies_now, count_page, waited_for_fewer
 from dfs_core.catalog.schema import CURRENT, HEAD, LOCKED, PAGE, UPLOAD, VERSION, Row
 from dfs_core.catalog.settings import SETTINGS
-from dfs_core.catalog.step import INTEGER_MAX, ChunksUnreferenced, KeyChanged, Step, UploadEnded, require, require_valid
 from dfs_core.encoding.commands import Abandon, Commit, Expire, ManifestPage, Outcome, Refer, Remove
 from dfs_core.errors import ChunksCondemned, Refused
 from dfs_core.limits import (
@@ -36,7 +44,7 @@ from dfs_core.limits import (
 )
 from dfs_core.model.ids import NodeId, VersionId, check_key, split_addresses
 from dfs_core.model.layout import CHOOSES_COPIES, SERVES_OBJECTS
-from dfs_core.model.retention import Aged, Policy, expired
+from dfs_core.model.version_retention import Aged, Policy, expired
 
 ADDRESS_BYTES = 32
 PAGES_MAX = FILE_BYTES_MAX // (CHUNK_BYTES_MIN * PAGE_CHUNKS_MAX)
@@ -193,7 +201,7 @@ def end_version(step: Step, version: Row) -> list[bytes]:
     gone: list[bytes] = []
     if not version[_REMOVED]:
         step.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], step.log_ms)
-        contents.forget(rows, version)
+        content_index.forget(rows, version)
         gone = delete_pages(step, version[_VERSION_ID])
         head = rows.get(HEAD, version[1])
         assert head is not None, "every version that is no tombstone has a head"

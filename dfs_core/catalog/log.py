@@ -29,8 +29,8 @@ from pathlib import Path
 
 from blake3 import blake3
 
-from dfs_core.catalog.log_end import LogEnd, Reached
-from dfs_core.database import (
+from dfs_core.catalog.log_end_marker import LogEnd, LogPosition
+from dfs_core.db.connection import (
     Connection,
     check_pages,
     damaged,
@@ -142,11 +142,11 @@ class LogStore:
             self._note_synced(reached)
 
     @property
-    def reached(self) -> Reached:
+    def reached(self) -> LogPosition:
         """How far the log goes on disk."""
-        return Reached(self._last_index, self.term, self._voted, self.start)
+        return LogPosition(self._last_index, self.term, self._voted, self.start)
 
-    def _note_synced(self, reached: Reached) -> None:
+    def _note_synced(self, reached: LogPosition) -> None:
         for end in self._ends:
             end.write_synced(reached)
 

@@ -17,21 +17,22 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from dfs_core.catalog import contents, copies
-from dfs_core.catalog.folders import FolderSum, changes, hidden, sums
-from dfs_core.catalog.level_listing import behind, chosen, rows_of_level, silent_parts
+from dfs_core.catalog import content_index
+from dfs_core.catalog import folder_copies as copies
+from dfs_core.catalog.apply_context import find_outcome
+from dfs_core.catalog.folder_queries import FolderSum, changes, hidden, sums
+from dfs_core.catalog.listing import behind, chosen, rows_of_level, silent_parts
 from dfs_core.catalog.schema import GIVEN_UP_BEFORE, LOST_BEFORE, VERSION, check_rows, open_catalog
 from dfs_core.catalog.settings import SETTINGS
-from dfs_core.catalog.step import find_outcome
-from dfs_core.database import Connection, damaged, in_groups, snapshot, translated
+from dfs_core.db.connection import Connection, damaged, in_groups, snapshot, translated
 from dfs_core.encoding.commands import ManifestPage, Outcome
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.limits import COPIES_DEFAULT
 from dfs_core.model.ids import NodeId, split_addresses
 from dfs_core.model.layout import COMES_AND_GOES, LIMITS_RIGHTS, LOCKS_VERSIONS, SERVES_OBJECTS, TAKES_SECRETS, Layout
 from dfs_core.model.member import STATES, Member, check_right, check_role
-from dfs_core.model.retention import Aged
 from dfs_core.model.version import Version, VersionsLost
+from dfs_core.model.version_retention import Aged
 
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
@@ -281,7 +282,7 @@ class CatalogReader:
     def by_content(self, token: bytes) -> Version | None:
         """The newest version with this content, with its head. Current versions are preferred."""
         return self._version(
-            f"{_WITH_HEAD} JOIN ({contents.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
+            f"{_WITH_HEAD} JOIN ({content_index.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
             " ORDER BY current.number IS NULL, version.number DESC LIMIT 1",
             token,
         )

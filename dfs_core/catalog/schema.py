@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from blake3 import blake3
 
-from dfs_core.database import Connection, in_groups, open_readonly
+from dfs_core.db.connection import Connection, in_groups, open_readonly
 from dfs_core.errors import StoreError
 from dfs_core.model.ids import FOLDER_PART, bucket_of
 from dfs_core.model.layout import (

@@ -19,10 +19,18 @@ from pathlib import Path
 
 from dfs_core.catalog import log, schema
 from dfs_core.catalog.apply import Applier
-from dfs_core.catalog.foreign import add_checksums
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.schema import Rows, check_rows, open_catalog
-from dfs_core.database import Connection, copy_content, open_writable, snapshot, sync_folder, transaction, translated
+from dfs_core.catalog.untrusted_snapshot import add_checksums
+from dfs_core.db.connection import (
+    Connection,
+    copy_content,
+    open_writable,
+    snapshot,
+    sync_folder,
+    transaction,
+    translated,
+)
 from dfs_core.encoding.commands import BeginGeneration
 from dfs_core.errors import IntegrityError, StoreError
 from dfs_core.model.raft_types import Configuration, HardState, LogEntry, SnapshotPlace

@@ -12,7 +12,7 @@ from dfs_core.cli.terminal import say
 from dfs_core.client.client import Client
 from dfs_core.errors import MAYBE_STALE, DfsError, KeyNotFound, NotFound
 from dfs_core.model.ids import slash_trouble
-from dfs_core.words import format_wall, shell_word
+from dfs_core.util.format import format_wall, shell_word
 
 if TYPE_CHECKING:
     from datetime import datetime

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 import click
 
 from dfs_core.cli.run import QUEUED_ARGUMENTS, Where, with_client
-from dfs_core.client.moments import parse_duration, parse_moment
+from dfs_core.client.timespec import parse_duration, parse_moment
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import MIB
 from dfs_core.model.quantities import parse_size
-from dfs_core.places import given_path
-from dfs_core.words import short_id
+from dfs_core.paths import given_path
+from dfs_core.util.format import short_id
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -97,7 +97,7 @@ def _capacity(text: str) -> int:
 
 
 def _key(text: str) -> str:
-    from dfs_core.client.names import typed_key  # starting a node needs no client
+    from dfs_core.client.filenames import typed_key  # starting a node needs no client
 
     return typed_key(text)
 
@@ -210,7 +210,7 @@ def links_option(verb: str = "store") -> Callable[[Command], Command]:
 
 def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds --exclude, --include and --exclude-caches, which the command gets as `excluded`."""
-    from dfs_core.client.excluding import Excluded  # most commands do not need it
+    from dfs_core.client.excludes import Excluded  # most commands do not need it
 
     @functools.wraps(command)
     def with_excluded(
@@ -249,7 +249,7 @@ Node = TypeVar("Node", bound=Named)
 
 def nodes_named(nodes: Iterable[Node], name: str) -> list[Node]:
     """The items that `name` may mean: a name, or the beginning of an id, in either case."""
-    from dfs_core.model.naming import meant  # most verbs name no node
+    from dfs_core.model.node_names import meant  # most verbs name no node
 
     nodes = list(nodes)
     found = meant(name, ((node.node, label_of(node)) for node in nodes))
@@ -265,7 +265,7 @@ def find_node(nodes: Iterable[Node], name: str, listed_by: str, operators: Itera
     found = nodes_named(everyone, name)
     matching = [node for node in nodes if node in found]
     if not matching:
-        from dfs_core.model.naming import why_nobody
+        from dfs_core.model.node_names import why_nobody
 
         why = why_nobody(name, ((node.node, label_of(node)) for node in nodes))
         raise InvalidInput(f"{why}; '{listed_by}' lists the nodes")

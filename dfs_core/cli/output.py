@@ -10,7 +10,7 @@ import msgspec
 from dfs_core.advice import SEE_HEALTH, advised
 from dfs_core.cli.terminal import out, printable
 from dfs_core.client import Client
-from dfs_core.words import short_id
+from dfs_core.util.format import short_id
 
 _GAP = "  "  # between columns
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from dfs_core.cli.terminal import Overwritten, say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError
-from dfs_core.words import counted, format_duration, format_size, short_id
+from dfs_core.util.format import counted, format_duration, format_size, short_id
 
 if TYPE_CHECKING:
     from rich.progress import Progress

@@ -18,7 +18,7 @@ import click
 
 from dfs_core.cli.terminal import say, say_all
 from dfs_core.errors import ConfigError, DfsError, InvalidInput, KeyNotFound, NodeNotRunning
-from dfs_core.startup import all_imported
+from dfs_core.util.startup import all_imported
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -202,7 +202,7 @@ async def connected(where: Where, *, moves: bool = False) -> Client:
     `moves`: as for `Client.connect_tls`.
     """
     from dfs_core.client.client import Client
-    from dfs_core.places import Meant, meant_node, operator_dir
+    from dfs_core.paths import Meant, meant_node, operator_dir
 
     if where.elsewhere:
         address = where.connect or os.environ.get("DFS_CONNECT", "")
@@ -264,7 +264,9 @@ def run_command(command: Callable[[], object]) -> int:
     except OSError as error:
         if os.environ.get("DFS_DEBUG"):
             raise
-        if error.errno == errno.EBADF and error.filename is None:  # `dfs_core.startup` has opened the standard streams
+        if (
+            error.errno == errno.EBADF and error.filename is None
+        ):  # `dfs_core.util.startup` has opened the standard streams
             say("this command needs standard input or output, which is closed")
         else:
             say(": ".join(str(part) for part in (error.filename, error.strerror or error) if part))

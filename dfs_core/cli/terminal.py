@@ -15,7 +15,7 @@ from typing import TextIO
 import click
 
 from dfs_core.errors import InvalidInput
-from dfs_core.words import escaped
+from dfs_core.util.format import escaped
 
 _REMOVE_LINE = "\r\x1b[2K"
 _NO_TERMINAL = "this needs a confirmation and there is no terminal: add --yes"

@@ -19,10 +19,10 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     )
     from dfs_core.client.folders.retrieve import RetrieveWatcher as RetrieveWatcher, retrieve_folder as retrieve_folder
     from dfs_core.client.folders.store import StoreWatcher as StoreWatcher, store_roots as store_roots
-    from dfs_core.client.moments import parse_moment as parse_moment
-    from dfs_core.client.retrieving import Retrieval as Retrieval, Retrieved as Retrieved
-    from dfs_core.client.storing import hash_file as hash_file
-    from dfs_core.client.sync import SyncClient as SyncClient
+    from dfs_core.client.timespec import parse_moment as parse_moment
+    from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
+    from dfs_core.client.upload import hash_file as hash_file
+    from dfs_core.client.blocking import SyncClient as SyncClient
     from dfs_core.client.tree import (
         Found as Found,
         Problem as Problem,
@@ -33,7 +33,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         root_of as root_of,
         walk as walk,
     )
-    from dfs_core.client.place import IfExists as IfExists, Place as Place
+    from dfs_core.client.destination import IfExists as IfExists, Place as Place
     from dfs_core.encoding.control_messages import (
         ChunkDamaged as ChunkDamaged,
         ChunkHolders as ChunkHolders,
@@ -71,7 +71,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     from dfs_core.encoding.space_messages import FolderCopies as FolderCopies
     from dfs_core.encoding.space_messages import Freeable as Freeable
     from dfs_core.encoding.space_messages import FreeableFound as FreeableFound
-    from dfs_core.encoding.upkeep_messages import (
+    from dfs_core.encoding.admin_messages import (
         AccessEntry as AccessEntry,
         AccessKey as AccessKey,
         ChangesListed as ChangesListed,
@@ -134,11 +134,11 @@ _HOMES = {  # module → its public names
     "dfs_core.client.folders.restore": "RestoreWatcher removed_below restore_all",
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
-    "dfs_core.client.moments": "parse_moment",
-    "dfs_core.client.place": "IfExists Place",
-    "dfs_core.client.retrieving": "Retrieval Retrieved",
-    "dfs_core.client.storing": "hash_file",
-    "dfs_core.client.sync": "SyncClient",
+    "dfs_core.client.timespec": "parse_moment",
+    "dfs_core.client.destination": "IfExists Place",
+    "dfs_core.client.download": "Retrieval Retrieved",
+    "dfs_core.client.upload": "hash_file",
+    "dfs_core.client.blocking": "SyncClient",
     "dfs_core.client.tree": "Found Problem Root check_distinct is_unchanged path_below root_of walk",
     "dfs_core.encoding.control_messages": (
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
@@ -147,7 +147,7 @@ _HOMES = {  # module → its public names
         "TransferReported VersionPage WatchedFolder"
     ),
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
-    "dfs_core.encoding.upkeep_messages": (
+    "dfs_core.encoding.admin_messages": (
         "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound HealthItem "
         "HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed MemberChange "
         "MemberExamined NodeBytes Repair RepairStarted ScrubStatus WorkerReported WorkerStatus"

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dfs_core.client import storing
-from dfs_core.client.connecting import ALERTS, COPIES, LIMITS, LOCKS, SPACE, Calls, naming_loss
+from dfs_core.client import upload
+from dfs_core.client.connection import ALERTS, COPIES, LIMITS, LOCKS, SPACE, Calls, naming_loss
+from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding import alert_messages
-from dfs_core.encoding import upkeep_messages as messages
 from dfs_core.encoding.control_messages import ConfirmRecovery, KeyDetail, KeyEntry, KeyPage, ListKeys, StatKey
 from dfs_core.encoding.message import Done
 from dfs_core.encoding.space_messages import ChooseCopies, CopiesListed, FreeableFound, FreeSpace, ListCopies
@@ -20,8 +20,7 @@ from dfs_core.model.ids import several
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
-    from dfs_core.encoding.upkeep_messages import (
+    from dfs_core.encoding.admin_messages import (
         AccessEntry,
         AccessKey,
         FileMended,
@@ -41,6 +40,7 @@ if TYPE_CHECKING:
         SnapshotsListed,
         WorkerStatus,
     )
+    from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
 
 FREE_TIMEOUT_S = 600.0  # all old versions are read, and perhaps deleted
 SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as storing a large file
@@ -299,7 +299,7 @@ class AdministrationCalls(Calls):
         Where the file differs or is shorter, chunks stay missing. No new version is created. KeyNotFound,
         VersionNotFound; FileUnusable: the file cannot be read; FileChanged: it was changed meanwhile.
         """
-        source = await storing.open_file(Path(path))
+        source = await upload.open_file(Path(path))
         try:
             link = await self._open_link()
             with naming_loss(link):

@@ -30,9 +30,9 @@ from typing import TYPE_CHECKING, NamedTuple, Self, TypeVar
 
 import msgspec
 
-from dfs_core.client import retrieving, storing, together
+from dfs_core.client import batch, download, upload
 from dfs_core.client.administration import AdministrationCalls
-from dfs_core.client.connecting import (
+from dfs_core.client.connection import (
     FINDS,
     LIMITS,
     LOCKS,
@@ -45,10 +45,10 @@ from dfs_core.client.connecting import (
     naming_dial,
     naming_loss,
 )
+from dfs_core.client.destination import IfExists, Place
+from dfs_core.client.filenames import FOLDER_PART, is_folder_key
 from dfs_core.client.history import PAST, HistoryCalls, wall_ms
-from dfs_core.client.names import FOLDER_PART, is_folder_key
-from dfs_core.client.place import IfExists, Place
-from dfs_core.encoding import upkeep_messages as messages
+from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
     ChangeSetting,
@@ -90,7 +90,7 @@ from dfs_core.encoding.control_messages import (
     WatchedFolder,
     WatchStarted,
 )
-from dfs_core.encoding.finding_messages import FilesFound, FindFiles
+from dfs_core.encoding.lookup_messages import FilesFound, FindFiles
 from dfs_core.encoding.message import Done, Message
 from dfs_core.errors import (
     Cancelled,
@@ -107,15 +107,15 @@ from dfs_core.limits import (
     REQUEST_TIMEOUT_S,
 )
 from dfs_core.model.ids import check_key, several, spellings
-from dfs_core.places import Meant, given_path, meant_node
+from dfs_core.paths import Meant, given_path, meant_node
 
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from dfs_core.client.retrieving import Retrieval, Retrieved
-    from dfs_core.client.storing import Progress, Source
-    from dfs_core.client.writing import Afterwards
-    from dfs_core.encoding.upkeep_messages import FoldersSummed, FolderTotal
+    from dfs_core.client.download import Retrieval, Retrieved
+    from dfs_core.client.local_writer import Afterwards
+    from dfs_core.client.upload import Progress, Source
+    from dfs_core.encoding.admin_messages import FoldersSummed, FolderTotal
     from dfs_core.transport.link import Link
 
 Result = TypeVar("Result")
@@ -137,7 +137,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """`dial` opens a new link when this one is closed."""
         self._link, self._dial = link, dial
         self._dialling = asyncio.Lock()
-        self._gathered: together.Gathered | None = None
+        self._gathered: batch.RequestBatchers | None = None
         self._closed = False
 
     @classmethod
@@ -183,7 +183,9 @@ class Client(HistoryCalls, AdministrationCalls):
 
     @classmethod
     async def _connect_tls(cls, operator_dir: Path | str, address: str, timeout_s: float, moves: bool) -> Self:
-        from dfs_core.client.operator import Operator  # imported here, since other clients need no cryptography
+        from dfs_core.client.operator_connection import (
+            Operator,  # imported here, since other clients need no cryptography
+        )
 
         operator = await asyncio.to_thread(Operator.load, given_path(operator_dir))
 
@@ -213,7 +215,7 @@ class Client(HistoryCalls, AdministrationCalls):
 
         For programs with many small calls at once. A store that is cancelled may then still happen.
         """
-        self._gathered = self._gathered or together.Gathered(self.find_files, self.store_files, self._remove)
+        self._gathered = self._gathered or batch.RequestBatchers(self.find_files, self.store_files, self._remove)
 
     async def _open_link(self) -> Link:
         async with self._dialling:
@@ -361,11 +363,11 @@ class Client(HistoryCalls, AdministrationCalls):
         attributes: Mapping[str, str] | None = None,
     ) -> FileStored:
         """Store `data` under `key`. Arguments and errors as for `store_path`."""
-        if len(data) <= together.SHORT_BYTES and not min_copies:
+        if len(data) <= batch.SHORT_BYTES and not min_copies:
             link = await self._open_link()
             if link.hello.protocol_max >= LOCKS:
                 now = time.time_ns() if mtime_ns is None else mtime_ns
-                id_, said = storing.new_store_id(), dict(attributes or {})
+                id_, said = upload.new_store_id(), dict(attributes or {})
                 file = SmallFile(check_key(key), id_, now, mode, data, expects, said)
                 if self._gathered is not None:
                     return await self._gathered.store(file)
@@ -403,7 +405,7 @@ class Client(HistoryCalls, AdministrationCalls):
         Other arguments and errors as for `store_path`.
         """
         stored_at = time.time_ns() if mtime_ns is None else mtime_ns
-        source = storing.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
+        source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
         return await self.store_source(
             source, key, min_copies=min_copies, progress=progress, expects=expects, attributes=attributes
         )
@@ -431,7 +433,7 @@ class Client(HistoryCalls, AdministrationCalls):
         (`KeyEntry.attributes`). Refused: a node runs an older dfs.
         """
         return await self.store_source(
-            await storing.open_file(Path(path)),
+            await upload.open_file(Path(path)),
             key,
             min_copies=min_copies,
             progress=progress,
@@ -453,7 +455,7 @@ class Client(HistoryCalls, AdministrationCalls):
         try:
             request = StoreFile(
                 key=check_key(key),
-                id=storing.new_store_id(),
+                id=upload.new_store_id(),
                 size=source.size,
                 mtime_ns=source.mtime_ns,
                 mode=source.mode,
@@ -463,7 +465,7 @@ class Client(HistoryCalls, AdministrationCalls):
                 plain = msgspec.structs.asdict(request)
                 request = StoreFileWith(**plain, expects=expects, attributes=dict(attributes or {}))
             link = await self._open_link()
-            return await storing.store(link, request, source, self, progress, attributes)
+            return await upload.store(link, request, source, self, progress, attributes)
         finally:
             await source.close()
 
@@ -487,7 +489,7 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         request = ComposeFile(
             key=check_key(key),
-            id=storing.new_store_id(),
+            id=upload.new_store_id(),
             parts=several(parts, FileVersion),
             mtime_ns=time.time_ns() if mtime_ns is None else mtime_ns,
             mode=mode,
@@ -495,7 +497,7 @@ class Client(HistoryCalls, AdministrationCalls):
             attributes=dict(attributes or {}),
             hash=bytes.fromhex(content_hash),
         )
-        return await storing.derive(await self._open_link(), request, self)
+        return await upload.derive(await self._open_link(), request, self)
 
     async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
         """Store up to 512 files of at most 8 MiB in all with one log entry. Older nodes take files of at most 4 KiB.
@@ -504,7 +506,7 @@ class Client(HistoryCalls, AdministrationCalls):
         node was lost; storing again is safe.
         """
         wanted = several(files, SmallFile)
-        stored = await together.store_together(wanted, self._open_link)
+        stored = await batch.store_together(wanted, self._open_link)
         return [
             from_wire(outcome.code, outcome.text, outcome.facts)
             if outcome.code
@@ -539,11 +541,11 @@ class Client(HistoryCalls, AdministrationCalls):
         if the complete file was right (`Retrieval`).
         """
         version = await self._version(name, version, at)
-        request = retrieving.request_for(name, version=version, start=start, end=end)
+        request = download.request_for(name, version=version, start=start, end=end)
         link = await self._open_link()
         request = msgspec.structs.replace(request, at_once=link.hello.protocol_max >= LOCKS)
         with naming_loss(link):
-            async with retrieving.Retrieval(link, request) as retrieval:
+            async with download.Retrieval(link, request) as retrieval:
                 yield retrieval
 
     async def retrieve_path(
@@ -573,10 +575,10 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         version = await self._version(name, version, at)
         link = await self._open_link()
-        request = retrieving.request_for(name, version=version, start=start, end=end)
+        request = download.request_for(name, version=version, start=start, end=end)
         with naming_loss(link):
             place = Place(Path(path), if_exists, replaces)
-            return await retrieving.retrieve_to(
+            return await download.retrieve_to(
                 link, request, place, progress, lasting=self._lasting, follow=follow, afterwards=afterwards
             )
 
@@ -597,8 +599,8 @@ class Client(HistoryCalls, AdministrationCalls):
         `at`: as for `retrieve`.
         """
         version = await self._version(name, version, at)
-        request = retrieving.request_for(name, version=version, start=start, end=end)
-        return await self._lasting(retrieving.Delivery(request, write, progress).run)
+        request = download.request_for(name, version=version, start=start, end=end)
+        return await self._lasting(download.Delivery(request, write, progress).run)
 
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
         """The current version of a key, and its content if it is short: up to 4 KiB, with `small` mostly up to 128 KiB.
@@ -618,8 +620,8 @@ class Client(HistoryCalls, AdministrationCalls):
         self, keys: str | Sequence[str], *, small: bool = False
     ) -> list[tuple[KeyEntry, bytes] | DfsError]:
         """As `find`, for up to 64 keys: the result or the error of each. Refused: the node is too old."""
-        reply = await self._call(FindFiles(several(keys, str), small * together.READ_BYTES), FilesFound, protocol=FINDS)
-        return [*map(together.checked, reply.files)]
+        reply = await self._call(FindFiles(several(keys, str), small * batch.READ_BYTES), FilesFound, protocol=FINDS)
+        return [*map(batch.checked, reply.files)]
 
     async def retrieve_files(
         self, entries: KeyEntry | Sequence[KeyEntry], *, views: bool = False
@@ -630,11 +632,11 @@ class Client(HistoryCalls, AdministrationCalls):
         """
         link = await self._open_link()
         with naming_loss(link):
-            return await together.retrieve_together(link, several(entries, KeyEntry), views=views)
+            return await batch.retrieve_together(link, several(entries, KeyEntry), views=views)
 
     async def grouped_bytes_max(self) -> int:
         """The size up to which the node takes and sends files together with others."""
-        return GROUP_BYTES_MAX if together.may_follow(await self._open_link()) else INLINE_BYTES_MAX
+        return GROUP_BYTES_MAX if batch.may_follow(await self._open_link()) else INLINE_BYTES_MAX
 
     # -- keys
 
@@ -767,15 +769,15 @@ class Client(HistoryCalls, AdministrationCalls):
         """Create a version of `target` with the content of `source`. No chunk is sent. `expects`: as for `store_path`,
         of `target`.
         """
-        return await self._copy(CopyKey(source, check_key(target), False, version, storing.new_store_id(), expects))
+        return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_store_id(), expects))
 
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
         """As `copy`, and remove `source` in the same step. Refused: `version` is no longer the current one."""
-        return await self._copy(CopyKey(source, check_key(target), True, version, storing.new_store_id(), expects))
+        return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_store_id(), expects))
 
     async def _copy(self, request: CopyKey) -> FileStored:
         check_texts(request)
-        return await storing.derive(await self._open_link(), request, self)
+        return await upload.derive(await self._open_link(), request, self)
 
 
 def _check_version(link: Link, protocol: int) -> None:

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dfs_core.client import storing
-from dfs_core.client.connecting import Calls
-from dfs_core.client.names import is_folder_key
-from dfs_core.encoding import upkeep_messages as messages
+from dfs_core.client import upload
+from dfs_core.client.connection import Calls
+from dfs_core.client.filenames import is_folder_key
+from dfs_core.encoding import admin_messages as messages
 from dfs_core.encoding.control_messages import (
     CopyKey,
     FileStored,
@@ -29,7 +29,7 @@ from dfs_core.model.ids import check_key, spellings
 if TYPE_CHECKING:
     from datetime import datetime
 
-    from dfs_core.encoding.upkeep_messages import ChangesListed, KeyChange
+    from dfs_core.encoding.admin_messages import ChangesListed, KeyChange
 
 PAST = 3  # the first version of the protocol in which nodes list earlier moments
 
@@ -124,7 +124,7 @@ class HistoryCalls(Calls):
         if len(spellings(key)) > 1:  # the store may have it in the other Unicode normal form
             key = (await self.page_history(key, limit=1)).entries[0].key
         version = await self._version(key, version, at) or await self._before_removal(key)
-        return await self._copy(CopyKey(key, check_key(key), False, version, storing.new_store_id()))
+        return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_store_id()))
 
     async def _before_removal(self, key: str) -> int:
         removed = False

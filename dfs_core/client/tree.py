@@ -20,11 +20,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from dfs_core.client.excluding import Excluded, Rules
-from dfs_core.client.names import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.excludes import Excluded, Rules
+from dfs_core.client.filenames import FOLDER_PART, file_name, folder_key, is_folder_key, key_part
 from dfs_core.errors import DfsError, FileUnusable, InvalidInput
 from dfs_core.model.ids import check_key, several
-from dfs_core.places import CLUSTER_NAME
+from dfs_core.paths import CLUSTER_NAME
 
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry

@@ -57,7 +57,7 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
     the outcome. `size`: -1 for a stream of unknown length. `min_copies`: 0 for the cluster's default. A reset
     stream stores nothing.
 
-    `lent`: the token of a lent file (`transport/lending.py`), of which the node reads the first `size` bytes itself
+    `lent`: the token of a lent file (`transport/fd_passing.py`), of which the node reads the first `size` bytes itself
     and reports progress with `FileMoved`. The stream is empty; its end says that the file did not change meanwhile.
     """
 

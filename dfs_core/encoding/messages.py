@@ -12,12 +12,12 @@ from typing import get_args
 import msgspec
 
 from dfs_core.encoding import (
+    admin_messages,
     alert_messages,
     control_messages,
-    finding_messages,
+    lookup_messages,
     peer_messages,
     space_messages,
-    upkeep_messages,
 )
 from dfs_core.encoding.message import NODES, Done, Failed, Message
 from dfs_core.model.raft_types import RaftMessage
@@ -40,9 +40,9 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
     *declared_in(peer_messages),
     *RAFT_MESSAGES,
     *declared_in(control_messages),
-    *declared_in(upkeep_messages),
+    *declared_in(admin_messages),
     *declared_in(alert_messages),
-    *declared_in(finding_messages),
+    *declared_in(lookup_messages),
     *declared_in(space_messages),
 )
 

@@ -475,7 +475,7 @@ class NodeReport(msgspec.Struct, frozen=True):
     load: Load = Load()
     disk: str = ""  # the same for all nodes that share free space (`mounts.disk_of`); empty: unknown
     disk_free: int = 0  # space for chunks on this disk, also beyond the capacity
-    coming: int = 0  # bytes of files that were promised room and are still to come (`server/api/promises.py`)
+    coming: int = 0  # bytes of files that were promised room and are still to come (`server/api/reservations.py`)
     # Bytes of its failed stores that are deleted when somebody needs the room, one copy; 1: the last are being deleted.
     left_over: int = 0
     held: int = 0  # bytes that this vault holds although it was ordered to delete them

@@ -1,6 +1,6 @@
 """Buckets: the folders at the top of the store, and their versioning in S3.
 
-The store keeps versions of every key; S3 shows them once versioning is enabled (`model/versioning.py`). The entry of
+The store keeps versions of every key; S3 shows them once versioning is enabled (`model/s3_versioning.py`). The entry of
 the bucket's folder says whether it is.
 """
 
@@ -15,15 +15,15 @@ from typing import NamedTuple
 from dfs_core.client import Client, KeyEntry, KeyNotFound, VersionChanged
 from dfs_core.gateway.acls import EVERYONE, PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.cors import read_cors
-from dfs_core.gateway.documents import Element, Value, read, rewritten, written
 from dfs_core.gateway.errors import S3Error, not_offered
+from dfs_core.gateway.key_mapping import FOLDER_PART, can_be_bucket, check_new_bucket
+from dfs_core.gateway.lifecycle_config import check_lifecycle
 from dfs_core.gateway.metadata import check_offered
-from dfs_core.gateway.naming import FOLDER_PART, can_be_bucket, check_new_bucket
 from dfs_core.gateway.operations import ABSENT, SETTABLE
 from dfs_core.gateway.request import S3Request, S3Response, from_any_node, page_of
-from dfs_core.gateway.rules import check_lifecycle
+from dfs_core.gateway.s3_xml import Element, Value, read, rewritten, written
 from dfs_core.gateway.tags import read_tags
-from dfs_core.model.versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
+from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_id, spans_of
 
 OWNER: dict[str, Value] = {"ID": "dfs", "DisplayName": "dfs"}
 NULL = "null"

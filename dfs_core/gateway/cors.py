@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from dfs_core.gateway.documents import Element, read
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.s3_xml import Element, read
 
 _METHODS = ("GET", "PUT", "POST", "DELETE", "HEAD")
 

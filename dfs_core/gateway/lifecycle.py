@@ -18,13 +18,13 @@ from typing import NamedTuple, NoReturn
 
 from dfs_core.client import Client, DfsError, KeyEntry, KeyNotFound, Refused, VersionChanged
 from dfs_core.gateway.buckets import Bucket, Buckets
-from dfs_core.gateway.documents import read
+from dfs_core.gateway.delete_version import forget_version
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.forgetting import forget_version
+from dfs_core.gateway.key_mapping import UPLOADS, is_upload_into, uploads_into
+from dfs_core.gateway.lifecycle_config import Rule, read_lifecycle
 from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.naming import UPLOADS, is_upload_into, uploads_into
 from dfs_core.gateway.request import page_of
-from dfs_core.gateway.rules import Rule, read_lifecycle
+from dfs_core.gateway.s3_xml import read
 
 _FIRST_AFTER_S, _LOOK_EVERY_S = 300.0, 3600.0
 AGAIN_AFTER_S = (60.0, 600.0, 3600.0)

@@ -16,12 +16,12 @@ from urllib.parse import quote
 from dfs_core.client import Client, KeyEntry, KeyNotFound, LevelPage
 from dfs_core.gateway.buckets import NULL, OWNER, Bucket, Buckets, timestamp
 from dfs_core.gateway.checksums import HEADERS
-from dfs_core.gateway.documents import Value, Written, text
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.key_mapping import FOLDER_PART, object_key, sorts_elsewhere, store_key, store_prefix
 from dfs_core.gateway.metadata import etag_of, listed_class, modified_ms
-from dfs_core.gateway.naming import FOLDER_PART, object_key, sorts_elsewhere, store_key, store_prefix
 from dfs_core.gateway.request import S3Request, S3Response, page_of
-from dfs_core.model.versioning import visible
+from dfs_core.gateway.s3_xml import Value, Written, text
+from dfs_core.model.s3_versioning import visible
 
 _ITEMS_MAX = 1000
 _HISTORIES_AT_ONCE = 16

@@ -21,19 +21,19 @@ from dfs_core.client import (
     VersionChanged,
     VersionNotFound,
 )
-from dfs_core.client.connecting import concerns_all, lasting
+from dfs_core.client.connection import concerns_all, lasting
 from dfs_core.gateway import checksums, metadata
 from dfs_core.gateway.acls import PUBLIC_READ, PUBLIC_WRITE
 from dfs_core.gateway.buckets import NULL, Bucket, Buckets, acl_document, timestamp
-from dfs_core.gateway.documents import Value
+from dfs_core.gateway.delete_version import forget_version
 from dfs_core.gateway.errors import S3Error, not_offered
-from dfs_core.gateway.forgetting import forget_version
+from dfs_core.gateway.key_mapping import IMPORTED, VERSION_THERE, new_key, store_key, uploads_into
 from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.locks import Locks, may_bypass, wanted_lock
-from dfs_core.gateway.naming import IMPORTED, VERSION_THERE, new_key, store_key, uploads_into
-from dfs_core.gateway.reach import judged
+from dfs_core.gateway.object_lock import Locks, may_bypass, wanted_lock
+from dfs_core.gateway.replay_buffer import ReplayBuffer
 from dfs_core.gateway.request import S3Request, S3Response, access_denied, from_any_node, s3_error
-from dfs_core.gateway.resending import Resending
+from dfs_core.gateway.request_scope import judged
+from dfs_core.gateway.s3_xml import Value
 from dfs_core.gateway.tags import TAGGING, read_tags, tag_set, written_tags
 
 _DELETES_MAX = 1000
@@ -45,7 +45,7 @@ class Objects:
     def __init__(self, client: Client, buckets: Buckets, listings: Listings) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
         self.locks = Locks(client, buckets, self.find)
-        self._resending = Resending()
+        self._resending = ReplayBuffer()
 
     # -- which version is meant
 

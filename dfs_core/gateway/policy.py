@@ -14,7 +14,7 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 from typing import Any, NamedTuple
 
-from dfs_core.client.names import one_spelling
+from dfs_core.client.filenames import one_spelling
 from dfs_core.gateway.errors import S3Error, not_offered
 
 ARN = "arn:aws:s3:::"

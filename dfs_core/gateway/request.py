@@ -23,11 +23,11 @@ from dfs_core.client import (
     Refused,
     StoreFull,
 )
-from dfs_core.client.connecting import concerns_all
+from dfs_core.client.connection import concerns_all
 from dfs_core.gateway.body import Body
-from dfs_core.gateway.documents import BYTES_MAX, Element, Value, read, written
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.naming import Source, begins, copy_source
+from dfs_core.gateway.key_mapping import Source, begins, copy_source
+from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, written
 
 Found = TypeVar("Found")
 _LOCK = re.compile(r"(.*/)?locks/[0-9a-f]{64}", re.DOTALL)

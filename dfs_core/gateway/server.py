@@ -21,10 +21,10 @@ from dfs_core.client import Client, DfsError, KeyNotFound
 from dfs_core.gateway.body import Body
 from dfs_core.gateway.checksums import HEADERS
 from dfs_core.gateway.cors import cors_headers
-from dfs_core.gateway.documents import written
+from dfs_core.gateway.dispatch import Service
 from dfs_core.gateway.errors import S3Error
-from dfs_core.gateway.forms import read_form
 from dfs_core.gateway.metadata import hoisted
+from dfs_core.gateway.post_object import read_form
 from dfs_core.gateway.request import (
     Access,
     Granted,
@@ -35,7 +35,7 @@ from dfs_core.gateway.request import (
     s3_error,
     subresources,
 )
-from dfs_core.gateway.service import Service
+from dfs_core.gateway.s3_xml import written
 from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_claim
 from dfs_core.gateway.streaming import send_blocks
 

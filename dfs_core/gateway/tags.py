@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from urllib.parse import parse_qsl, urlencode
 
-from dfs_core.gateway.documents import Element, Value
 from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.s3_xml import Element, Value
 
 TAGGING = "x-amz-tagging"
 _TAGS_MAX = {"object": 10, "bucket": 50}

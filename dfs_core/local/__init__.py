@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from dfs_core.errors import DfsError, NodeFailed
-from dfs_core.places import home, local_root, meant_node, node_data_dir, own_node
+from dfs_core.paths import home, local_root, meant_node, node_data_dir, own_node
 
 if TYPE_CHECKING:
     from dfs_core.local.cluster import NODES_DEFAULT, LocalCluster

@@ -39,8 +39,8 @@ from dfs_core.local.state import (
     refuse,
     with_defaults,
 )
-from dfs_core.places import local_root
-from dfs_core.store.folder import MARKER_NAME
+from dfs_core.paths import local_root
+from dfs_core.store.data_dir import MARKER_NAME
 
 Result = TypeVar("Result")
 
@@ -299,7 +299,7 @@ class LocalCluster:
         data_dir = self._processes.plan(record).data_dir
         # an earlier run was interrupted after this step, or the record of the cluster is lost
         if (data_dir / MARKER_NAME).exists():
-            from dfs_core.server.founding import recovery_sheet_of  # rarely needed
+            from dfs_core.server.cluster_init import recovery_sheet_of  # rarely needed
 
             text = await asyncio.to_thread(recovery_sheet_of, data_dir)
         else:

@@ -11,10 +11,10 @@ from contextlib import suppress
 
 from blake3 import blake3
 
-from dfs_core.client.synced.listed import listed, place, runner_pid
+from dfs_core.client.sync_service.config import listed, place, runner_pid
 from dfs_core.errors import ConfigError, NodeFailed
 from dfs_core.local.service import FoldersPlan, Service, program, service
-from dfs_core.places import home
+from dfs_core.paths import home
 
 _WAIT_S = 20.0
 _LOOK_S = 0.05

@@ -23,8 +23,8 @@ from dfs_core.errors import DfsError, NodeFailed
 from dfs_core.limits import NODE_START_TIMEOUT_S, NODE_STOP_TIMEOUT_S
 from dfs_core.local import process, state
 from dfs_core.local.state import HOST, NodeRecord, choose_port, lacked_port
-from dfs_core.transport.wire import owner_of, user_name
-from dfs_core.words import shell_word
+from dfs_core.transport.sockets import owner_of, user_name
+from dfs_core.util.format import shell_word
 
 Result = TypeVar("Result")
 

@@ -21,10 +21,10 @@ from typing import NamedTuple, NoReturn, TypeVar
 import msgspec
 
 import dfs_core
+from dfs_core.disk.mounts import boot_id
 from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
-from dfs_core.mounts import boot_id
-from dfs_core.places import DATA_NAME
+from dfs_core.paths import DATA_NAME
 
 Answer = TypeVar("Answer")
 

@@ -19,13 +19,13 @@ from pathlib import Path
 
 import msgspec
 
+from dfs_core.disk.fsync import sync_path
 from dfs_core.errors import PORT_IN_USE, ConfigError, DfsError, InvalidInput, NodeFailed, StoreError
 from dfs_core.limits import CAPACITY_BYTES_MAX, CHUNK_BYTES_MAX
 from dfs_core.local import process
 from dfs_core.local.process import OWN_NAMES, wait_until
-from dfs_core.places import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
-from dfs_core.store.folder import BROUGHT, MARKER_NAME
-from dfs_core.syncing import sync_path
+from dfs_core.paths import CLUSTER_NAME, DATA_NAME, read_cluster, surviving_nodes
+from dfs_core.store.data_dir import BROUGHT, MARKER_NAME
 
 STATE_NAME = CLUSTER_NAME
 

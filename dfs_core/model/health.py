@@ -47,7 +47,7 @@ _MODULUS = 2**128
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ExpectedCopies:
     """The copies that should exist in one bucket, by catalog and layout."""
 
     chunks: Sequence[tuple[bytes, int]] = ()  # address and size, in order
@@ -60,7 +60,7 @@ class Wanted:
         return self.sums.get(node, EMPTY)
 
 
-NOTHING_WANTED = Wanted()
+NOTHING_WANTED = ExpectedCopies()
 
 
 @dataclass(slots=True)
@@ -123,7 +123,7 @@ class RepairAdvice:
 
 def expected_copies(
     chunks: Sequence[tuple[bytes, int]], layout: Layout, copies: Mapping[bytes, int] | None = None
-) -> Wanted:
+) -> ExpectedCopies:
     """The holders and sums for the chunks of one bucket. Takes about 10 µs for each chunk: call it in a thread.
 
     `copies`: how many those chunks need for which the setting does not count.
@@ -138,11 +138,11 @@ def expected_copies(
             digests[node] = digests.get(node, 0) + half
             counts[node] = counts.get(node, 0) + 1
     sums = {node: BucketSum(digest % _MODULUS, counts[node]) for node, digest in digests.items()}
-    return Wanted(chunks, placed, sums, copies)
+    return ExpectedCopies(chunks, placed, sums, copies)
 
 
 def audit_bucket(
-    wanted: Wanted,
+    wanted: ExpectedCopies,
     layout: Layout,
     counting: Collection[NodeId],
     held: Mapping[NodeId, Mapping[bytes, int]],
@@ -217,7 +217,7 @@ def _note_missing(
         advice.owed.setdefault(node, []).append((address, copies))
 
 
-def _note_unknown(finding: Finding, wanted: Wanted, held: Mapping[NodeId, Mapping[bytes, int]]) -> None:
+def _note_unknown(finding: Finding, wanted: ExpectedCopies, held: Mapping[NodeId, Mapping[bytes, int]]) -> None:
     referenced = {address for address, _ in wanted.chunks} if held else set()
     for node in sorted(held):
         for address, size in held[node].items():
@@ -228,7 +228,7 @@ def _note_unknown(finding: Finding, wanted: Wanted, held: Mapping[NodeId, Mappin
 
 
 def reachable_only_on(
-    wanted: Wanted,
+    wanted: ExpectedCopies,
     counting: Collection[NodeId],
     held: Mapping[NodeId, Mapping[bytes, int]],
     nodes: Collection[NodeId],

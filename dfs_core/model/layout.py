@@ -6,8 +6,8 @@ and therefore place every chunk alike. `revision` is the log index of the last c
 **Levels.** Nodes of several releases work in one cluster while it is upgraded, and all must apply each log entry alike.
 Commands and placement rules that an older release does not know belong to a level. `LEVEL` is the newest one that this
 program knows; each node reports its own. The leader raises the cluster's level once every member knows it and the
-cluster needs it (`replication/workers/level.py`). From that log entry on, older releases cannot join, apply the log or
-open the catalog; a cluster that does not need the level can still go back to an older release.
+cluster needs it (`replication/workers/feature_level.py`). From that log entry on, older releases cannot join, apply the
+log or open the catalog; a cluster that does not need the level can still go back to an older release.
 """
 
 from __future__ import annotations

@@ -87,7 +87,7 @@ from dataclasses import replace
 from dfs_core.errors import InvalidInput, NotLeader, Refused, RemoteProtocolError
 from dfs_core.model.raft_leader import LeaderState
 from dfs_core.model.raft_log import Membership, RaftLog
-from dfs_core.model.raft_loss import LogsHeard
+from dfs_core.model.raft_recovery import LogsHeard
 from dfs_core.model.raft_types import (
     COMMAND,
     CONFIGURATION,

@@ -37,7 +37,7 @@ def shared_place(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> Snapsh
     return SnapshotPlace(index, term, voting[1], voting[0])
 
 
-class Forgetting:
+class WitnessCompaction:
     """What a witness knows of the full voters, which may be on by turns and never meet."""
 
     def __init__(self) -> None:

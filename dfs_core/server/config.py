@@ -14,15 +14,15 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any, Literal, get_args
 
-from dfs_core.disk_errors import content_of
+from dfs_core.disk.errors import content_of
+from dfs_core.disk.safe_open import read_small
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.limits import ZONE_BYTES_MAX
 from dfs_core.model.ids import several
 from dfs_core.model.member import check_listen, check_zone, split_host_port
 from dfs_core.model.quantities import parse_duration, parse_size
-from dfs_core.places import given_path
-from dfs_core.small_files import read_small
-from dfs_core.store.object_place import ObjectPlace
+from dfs_core.paths import given_path
+from dfs_core.store.object_url import ObjectPlace
 
 Mdns = Literal["auto", "on", "off"]
 

@@ -18,7 +18,7 @@ from dfs_core.limits import LOG_KEPT_BYTES
 from dfs_core.model.raft_types import RaftSettings
 from dfs_core.replication.chunks.budget import Windows
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.disk import DiskReserve
+from dfs_core.store.durable_io import DiskReserve
 from dfs_core.store.open import open_store
 from dfs_core.transport.exchange import Handler
 from dfs_core.transport.listener import Network

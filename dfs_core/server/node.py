@@ -25,26 +25,25 @@ from dfs_core.advice import BEGIN_ANEW, advised
 from dfs_core.catalog.snapshot import SnapshotFacts
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.encoding.admin_messages import HealthFound, ShareHealth
 from dfs_core.encoding.control_messages import FileStored, PeerConnected, PeerLost, PendingFree
 from dfs_core.encoding.peer_messages import MembersKnown, PassEntries, ReportNode, ShareAddresses, ShareRecovery
-from dfs_core.encoding.upkeep_messages import HealthFound, ShareHealth
 from dfs_core.errors import ConfigError, IntegrityError, InvalidInput, NotAllowed, StoreError, StoreFull
 from dfs_core.model.ids import NodeId, VersionId, check_key
 from dfs_core.model.member import check_listen
 from dfs_core.model.raft_types import RaftMessage
 from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
 from dfs_core.replication.events import EventBus
-from dfs_core.replication.files.storing import BytesSource, StoreRequest
+from dfs_core.replication.files.writer import BytesSource, StoreRequest
 from dfs_core.replication.log.admission import TimedInvitations
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
-from dfs_core.replication.log.starts import Starts
+from dfs_core.replication.log.start_counter import StartCounter
 from dfs_core.replication.log.witness import UnusableLog, Witness, does_not_vote, has_voted
-from dfs_core.replication.pointers import PointerBook
-from dfs_core.server.adopting import adopt_databases
+from dfs_core.replication.snapshot_pointers import PointerBook
 from dfs_core.server.api.dispatch import Dispatcher
 from dfs_core.server.api.files import Transfers
-from dfs_core.server.api.names import NameBook, NamesApi, kept_names, name_at_start
+from dfs_core.server.api.node_names import NameBook, NamesApi, kept_names, name_at_start
 from dfs_core.server.api.status import LinksApi, NodeFacts, StatusApi, StatusSource, ask_elsewhere
 from dfs_core.server.config import (
     CONFIG_COPY,
@@ -56,26 +55,27 @@ from dfs_core.server.config import (
     configs_in,
     lost_config,
 )
+from dfs_core.server.db_repair import CatalogRenewal, CatalogWanted, watch
+from dfs_core.server.db_upgrade import adopt_databases
 from dfs_core.server.environment import Environment
-from dfs_core.server.full import FullParts
+from dfs_core.server.full_node import FullParts
 from dfs_core.server.machine_load import LoadMeter
+from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.vault_hold import HoldApi, VaultHold, with_hold
 from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook, LanDiscovery, uses_mdns
-from dfs_core.server.members.examining import ExaminingApi
+from dfs_core.server.members.connectivity import ExaminingApi
 from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords, remembered_members
-from dfs_core.server.members.identity_check import IdentityCheck, OwnLog
 from dfs_core.server.members.operators import Operators
 from dfs_core.server.members.port_mapping import PortMapping, check_mapping, find_router
-from dfs_core.server.mending import CatalogRenewal, CatalogWanted, watch
+from dfs_core.server.members.rollback_check import OwnLog, RollbackCheck
 from dfs_core.server.peer_api import PeerApi
 from dfs_core.server.recovery.keyring import Keyring
-from dfs_core.server.recovery.recovery import PointersApi
-from dfs_core.server.upkeep.healing import Healing
-from dfs_core.server.upkeep.holding import HoldApi, VaultHold, with_hold
+from dfs_core.server.recovery.service import PointersApi
 from dfs_core.store.base import ChunkStore
-from dfs_core.store.folder import DataFolder
-from dfs_core.store.hold import HoldingStore
+from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.node_state import NodeState
 from dfs_core.store.open import open_objects
-from dfs_core.store.state import NodeState
 from dfs_core.transport.control_socket import control_socket_path
 from dfs_core.transport.hello import HelloFacts
 from dfs_core.transport.link import Link
@@ -123,7 +123,7 @@ class Node:
         await self._open_store()
         await self._open_names(identity)
         self._identity_check = await asyncio.to_thread(
-            IdentityCheck, self._state, self._facts, self._nonce, self._members
+            RollbackCheck, self._state, self._facts, self._nonce, self._members
         )
         self._stack.push_async_callback(self._identity_check.close)
         self._operators = await asyncio.to_thread(
@@ -217,7 +217,7 @@ class Node:
         folder, clock, token = self._folder, self._clock, self._environment.token
         self._state = await asyncio.to_thread(NodeState, folder.path / "state.sqlite")
         self._stack.push_async_callback(asyncio.to_thread, self._state.close)
-        self._starts = await asyncio.to_thread(Starts, self.node_id, self._state, folder.path)
+        self._starts = await asyncio.to_thread(StartCounter, self.node_id, self._state, folder.path)
         boot = await asyncio.to_thread(self._starts.count)
         self._invitations = TimedInvitations(self._state, clock)
         self.events = EventBus(clock)
@@ -301,8 +301,8 @@ class Node:
             reports=self._facts.reports,
         )
 
-    def _make_healing(self) -> Healing:
-        return Healing(
+    def _make_healing(self) -> ChunkService:
+        return ChunkService(
             self.context,
             facts=self._facts,
             state=self._state,
@@ -336,7 +336,7 @@ class Node:
 
     async def _rescue_catalog(self, keyring: Keyring, path: Path) -> SnapshotFacts:
         """Write the newest catalog snapshot among the chunks to `path`."""
-        from dfs_core.server.recovery.restoring import rescue_catalog  # only a damaged node needs it
+        from dfs_core.server.recovery.restore import rescue_catalog  # only a damaged node needs it
 
         await asyncio.to_thread(path.unlink, missing_ok=True)
         newest_first = sorted(self.pointers.pointers, key=lambda each: each.rank, reverse=True)
@@ -519,7 +519,7 @@ class Node:
         return self._healing.board.seen()
 
     @property
-    def healing(self) -> Healing:
+    def healing(self) -> ChunkService:
         """The chunks of this node and their background workers."""
         return self._healing
 

@@ -42,15 +42,15 @@ from dfs_core.limits import ASK_CHUNKS_MAX, CONFIRM_CHUNKS_MAX, HANDED_OUT_BYTES
 from dfs_core.model.ids import Address, NodeId, split_addresses
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Buffers, PeerShares, Windows
-from dfs_core.replication.chunks.fence import Fence
+from dfs_core.replication.chunks.deferred_fsync import Unsynced
+from dfs_core.replication.chunks.gc_fence import Fence
 from dfs_core.replication.chunks.inventory import Inventory
-from dfs_core.replication.chunks.late import Unsynced
 from dfs_core.replication.chunks.verify import AddressLocks, reread
 from dfs_core.replication.log.admission import Admission
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
-from dfs_core.replication.workers.resync import Owed, check_revision
+from dfs_core.replication.workers.resync import PendingCopies, check_revision
 from dfs_core.server.api.dispatch import answers
 from dfs_core.store.base import ChunkStore, intact
 from dfs_core.transport.exchange import Exchange
@@ -231,7 +231,7 @@ class CopiesApi:
         store: ChunkStore,
         inventory: Inventory,
         locks: AddressLocks,
-        owed: Owed,
+        owed: PendingCopies,
         release: Callable[[list[Address], int, bytes], None],
         damaged_here: Callable[[Address, str], Awaitable[None]],
         fence: Callable[[int], Awaitable[None]],

@@ -12,15 +12,15 @@ import time
 from collections.abc import Callable
 
 from dfs_core.errors import DfsError, Expelled, StoreFull
-from dfs_core.heap import returning_memory, use_one_heap
 from dfs_core.limits import FULL_WAIT_S
-from dfs_core.log_lines import LogLines
 from dfs_core.replication import events
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.mending import Repairs, StartAgain, cause_of
+from dfs_core.server.db_repair import Repairs, StartAgain, cause_of
 from dfs_core.server.node import Node
-from dfs_core.server.s3 import s3_endpoint
-from dfs_core.store.disk import DiskReserve
+from dfs_core.server.s3_process import s3_endpoint
+from dfs_core.store.durable_io import DiskReserve
+from dfs_core.util.log_format import LogLines
+from dfs_core.util.malloc import returning_memory, use_one_heap
 
 _log = logging.getLogger(__name__)
 KEPT = "The node ends and must not be started again. Its data stays on the disk"

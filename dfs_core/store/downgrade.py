@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dfs_core.disk_errors import our_errors
+from dfs_core.disk.errors import our_errors
 from dfs_core.errors import ChunkCorrupt, InvalidInput
 from dfs_core.model.ids import Address
-from dfs_core.store.chunk_folder import ChunkFolder
-from dfs_core.store.disk import Disk
-from dfs_core.store.folder import HOLDING, DataFolder, unpacked
+from dfs_core.store.data_dir import HOLDING, DataFolder, unpacked
+from dfs_core.store.durable_io import Disk
+from dfs_core.store.local_backend import ChunkFolder
 
 
 def downgrade(path: Path) -> int:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.model.ids import Address
-from dfs_core.store.shared_file import SharedFile
+from dfs_core.store.shared_db import SharedFile
 
 _MARKER = int.from_bytes(b"dfsO", "big")
 _SCHEMA = (

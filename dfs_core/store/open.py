@@ -8,9 +8,9 @@ from pathlib import Path
 
 from dfs_core.errors import ConfigError, DfsError
 from dfs_core.store.base import ChunkStore, Durability
-from dfs_core.store.chunk_folder import FileChunkStore
+from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
-from dfs_core.store.object_place import ObjectPlace
+from dfs_core.store.object_url import ObjectPlace
 
 
 async def open_store(
@@ -42,7 +42,7 @@ async def open_objects(
     """
     place = ObjectPlace.parse(address)
     place.check_library()
-    from dfs_core.store.objects import ObjectChunkStore  # needs a library that few nodes have
+    from dfs_core.store.object_backend import ObjectChunkStore  # needs a library that few nodes have
 
     return await ObjectChunkStore.open(
         place, index=index, node=node, capacity_bytes=capacity_bytes, durability=durability, cluster=cluster
@@ -60,7 +60,7 @@ def claimed_objects(address: str, node: str) -> Iterator[None]:
         return
     place = ObjectPlace.parse(address)
     place.check_library()
-    from dfs_core.store.objects import claim, give_up
+    from dfs_core.store.object_backend import claim, give_up
 
     made = claim(place, node)
     try:

@@ -14,11 +14,11 @@ import struct
 import zlib
 from collections.abc import Collection, Iterable
 
-from dfs_core.disk_errors import NO_ROOM, pass_over
+from dfs_core.disk.errors import NO_ROOM, pass_over
+from dfs_core.disk.safe_open import data_end, open_file
 from dfs_core.limits import CONDEMN_CHUNKS_MAX
-from dfs_core.small_files import data_end, open_file
-from dfs_core.store.disk import Disk
-from dfs_core.store.folder import DELETIONS_NAME
+from dfs_core.store.data_dir import DELETIONS_NAME
+from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_format import read_readable
 
 Place = tuple[bytes, int]  # a pack's id, and the offset of the chunk

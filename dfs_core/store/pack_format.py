@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.disk_errors import is_damage
+from dfs_core.disk.errors import is_damage
 from dfs_core.limits import MIB
 from dfs_core.model.ids import Address
 from dfs_core.store.base import Buffer
@@ -40,7 +40,7 @@ _INDEX_CHECK_BYTES = 16
 _INDEX_END = struct.Struct(">I")
 
 
-class Found(NamedTuple):
+class PackRecord(NamedTuple):
     """A record. `at` is the offset of the chunk itself."""
 
     digest: bytes
@@ -65,7 +65,7 @@ def encode_records(
     return b"".join(parts), bytes(entries)
 
 
-def read_records(file: int, pack: bytes, start: int, end: int) -> Iterator[Found]:
+def read_records(file: int, pack: bytes, start: int, end: int) -> Iterator[PackRecord]:
     """The records of an open pack from `start` to `end`. Damaged ones are skipped. Raises OSError."""
     at = start
     while at + RECORD_BYTES <= end:
@@ -99,13 +99,13 @@ def read_readable(file: int, size: int, at: int) -> bytes:
     return bytes(data)
 
 
-def _record_at(file: int, pack: bytes, at: int, end: int) -> Found | None:
+def _record_at(file: int, pack: bytes, at: int, end: int) -> PackRecord | None:
     head = read_readable(file, RECORD_BYTES, at)
     if len(head) < RECORD_BYTES or head[_HEAD.size :] != _CHECK.pack(zlib.crc32(head[: _HEAD.size])):
         return None
     found_pack, size, synced, digest = _HEAD.unpack_from(head)
     start = at + RECORD_BYTES
-    return Found(digest, start, size, synced) if found_pack == pack and start + size <= end else None
+    return PackRecord(digest, start, size, synced) if found_pack == pack and start + size <= end else None
 
 
 def _next_id(file: int, pack: bytes, start: int, end: int) -> int:

@@ -29,20 +29,21 @@ from typing import NamedTuple
 
 from blake3 import blake3
 
-from dfs_core.disk_errors import content_of, is_damage, pass_over
+from dfs_core.disk.errors import content_of, is_damage, pass_over
+from dfs_core.disk.fsync import drop_cached
+from dfs_core.disk.safe_open import data_end, open_file, size_of_file
 from dfs_core.limits import MIB, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address
-from dfs_core.small_files import data_end, open_file, size_of_file
 from dfs_core.store.base import Buffer, Count
-from dfs_core.store.disk import Disk
-from dfs_core.store.folder import PACKED, PACKS_NAME, raise_format
+from dfs_core.store.data_dir import PACKED, PACKS_NAME, raise_format
+from dfs_core.store.durable_io import Disk
 from dfs_core.store.pack_deletions import PackDeletions
 from dfs_core.store.pack_format import (
     BLOCK_BYTES,
     ENTRY,
     ID_BYTES,
     RECORD_BYTES,
-    Found,
+    PackRecord,
     decode_index,
     encode_index,
     encode_records,
@@ -50,7 +51,6 @@ from dfs_core.store.pack_format import (
     read_records,
 )
 from dfs_core.store.pack_index import PackIndex
-from dfs_core.syncing import drop_cached
 
 PACK_BYTES = 64 * MIB  # then a new one begins
 MOVED_BYTES = 2 * MIB  # by one step of `compact`
@@ -610,7 +610,7 @@ def look_into(folder: Path) -> Packs:
         return packs
 
 
-def _is_complete(file: int, record: Found) -> bool:
+def _is_complete(file: int, record: PackRecord) -> bool:
     return blake3(read_readable(file, record.size, record.at)).digest() == record.digest
 
 

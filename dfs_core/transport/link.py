@@ -51,10 +51,10 @@ from dfs_core.transport.protocol import (
     StreamMoved,
     Timing,
 )
-from dfs_core.transport.wire import Wire, open_local, open_tls, start_tls
+from dfs_core.transport.sockets import Wire, open_local, open_tls, start_tls
 
 if TYPE_CHECKING:
-    from dfs_core.transport.lanes import Lane
+    from dfs_core.transport.data_lanes import Lane
 
 Notified = Callable[["Link", msgspec.Struct], None]
 _log = logging.getLogger(__name__)

@@ -25,16 +25,16 @@ from dfs_core.errors import PORT_IN_USE, InvalidInput, NotAllowed, PeerUnreachab
 from dfs_core.limits import HELLO_TIMEOUT_S, LINKS_MAX, STRANGER_MESSAGE_BYTES_MAX, STRANGER_REQUESTS_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import split_host_port
+from dfs_core.transport.data_lanes import LaneServer
 from dfs_core.transport.exchange import Exchange, Handler
+from dfs_core.transport.fd_passing import PassedFiles, is_lending
 from dfs_core.transport.hello import Hello, HelloFacts
-from dfs_core.transport.lanes import LaneDoor
-from dfs_core.transport.lending import LentFiles, is_lending
 from dfs_core.transport.link import Link, Notified, connect_tls
 from dfs_core.transport.protocol import LOCAL_TIMING, Timing
 from dfs_core.transport.relay import join_socket, socket_pair
 from dfs_core.transport.roles import RECOVERY
+from dfs_core.transport.sockets import TLS_SHUTDOWN_S, Wire, peer_uid, tls_reason
 from dfs_core.transport.tls import Contexts, node_of
-from dfs_core.transport.wire import TLS_SHUTDOWN_S, Wire, peer_uid, tls_reason
 
 _log = logging.getLogger(__name__)
 _BACKLOG = 128
@@ -202,7 +202,7 @@ class Welcome:
     handler: Handler
     notified: Notified
     judge: Callable[[NodeId, Hello], str] = lambda node, hello: ""  # why a HELLO is refused
-    lanes: LaneDoor | None = None  # serves connections that are lanes
+    lanes: LaneServer | None = None  # serves connections that are lanes
 
 
 class Listener:
@@ -316,7 +316,7 @@ def _judge(theirs: Hello, role: str) -> str:
 class ControlListener:
     """Accepts programs of the same user on a Unix socket."""
 
-    def __init__(self, handler: Handler, *, lent: LentFiles | None = None, version: str = __version__) -> None:
+    def __init__(self, handler: Handler, *, lent: PassedFiles | None = None, version: str = __version__) -> None:
         """All links have the role `local`. `lent` receives the files that clients pass."""
         self._handler, self._lent, self._version = handler, lent, version
         self._acceptor = Acceptor(self._greet, lambda link: None)

@@ -31,14 +31,14 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.incarnation import REFUSED, REMOVED
 from dfs_core.model.liveness import Liveness, PeerState
 from dfs_core.model.member import Member, split_host_port
+from dfs_core.transport.data_lanes import Lane, LaneLost, LanePool, LaneServer
 from dfs_core.transport.exchange import Buffer, Handler
 from dfs_core.transport.hello import CODECS, Hello, HelloFacts
-from dfs_core.transport.lanes import Lane, LaneDoor, LaneLost, LanePool
 from dfs_core.transport.link import Link, Notified
 from dfs_core.transport.listener import Network, TlsNetwork, Welcome
-from dfs_core.transport.relay import RelayDoor, open_way, relays
+from dfs_core.transport.relay import RelayServer, open_way, relays
 from dfs_core.transport.roles import RECOVERY
-from dfs_core.transport.wire import open_socket
+from dfs_core.transport.sockets import open_socket
 
 DETOUR_AFTER_S = 2.0  # without a link, until a relay is looked for: most peers that are lost come back by themselves
 DIRECT_AGAIN_S = 60.0  # between two attempts to replace a relayed link by a direct one
@@ -66,7 +66,7 @@ async def fetch_bytes(link: Link, request: Message, *, size_max: int, timeout_s:
         return reply, data
 
 
-class Reached(NamedTuple):
+class DialResult(NamedTuple):
     """The first of a node's addresses that answers, or why none does."""
 
     address: str = ""
@@ -277,13 +277,13 @@ class Mesh:
         self._bootstraps: set[str] = set()
         self._closed = False
         self._network = network
-        self._door: LaneDoor | None = None
+        self._door: LaneServer | None = None
         self.lanes: LanePool | None = None
         if isinstance(network, TlsNetwork):
-            self._door = LaneDoor(handler)
+            self._door = LaneServer(handler)
             self.lanes = LanePool(self._connect_lane)
             handler = self._door.handle
-        handler = RelayDoor(handler, here, self.link, network.take_relayed).handle
+        handler = RelayServer(handler, here, self.link, network.take_relayed).handle
         self._welcome = Welcome(self._role_at_door, self._hello, handler, notified, self._why_not, self._door)
 
     # -- configuration
@@ -620,7 +620,7 @@ class Mesh:
             return True
         return False
 
-    async def reach(self, node: NodeId) -> Reached:
+    async def reach(self, node: NodeId) -> DialResult:
         """Dial `node` at its addresses, whether or not there is a link."""
         failure = "no address of it is known"
         for address in self.addresses(node):
@@ -630,8 +630,8 @@ class Mesh:
                 failure = f"{address}: {error.reason}"
             else:
                 self._adopt(link)  # the other side uses it as well, so both decide which link stays
-                return Reached(address)
-        return Reached(failure=failure)
+                return DialResult(address)
+        return DialResult(failure=failure)
 
     async def _bootstrap(self, address: str) -> None:
         """Dial `address` until a member answers, or it turns out to be this node."""

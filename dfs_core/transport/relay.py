@@ -51,7 +51,7 @@ async def open_way(link: Link, node: NodeId) -> Exchange:
     return exchange
 
 
-class RelayDoor:
+class RelayServer:
     """Answers requests for relays: passes bytes on, or accepts them for this node."""
 
     def __init__(

@@ -10,14 +10,14 @@ from collections.abc import Sequence
 
 import msgspec
 
-from dfs_tui.cluster.acts import Controller
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit import format as fmt
-from dfs_tui.nodes.acts import freeze_node, run_node
-from dfs_tui.nodes.drawing import consequences
+from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.types import Level
+from dfs_tui.nodes.actions import freeze_node, run_node
+from dfs_tui.nodes.render import consequences
 from dfs_tui.nodes.state import GONE, node_rows
-from dfs_tui.peers.acts import allow, ban
+from dfs_tui.peers.actions import allow, ban
 from dfs_tui.peers.state import PeerLink, peer_links
+from dfs_tui.widgets import format as fmt
 
 NODES_LEAST = 3
 SECONDS_DEFAULT = 30

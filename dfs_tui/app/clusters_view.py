@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dfs_core.client import NodeStatus
 from dfs_tui.app.headline import HEALTH_TONES, space_of
-from dfs_tui.app.picture import Picture
+from dfs_tui.app.view_model import ViewModel
+from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.state import KnownCluster
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit import charts
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Glyphs, Row, Tone, cell
-from dfs_tui.kit.table import VirtualTable
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets.table import VirtualTable
 
 CLUSTER_COLUMNS = (
     Column("name", "CLUSTER", 16, flex=1),
@@ -60,7 +60,7 @@ class ClustersPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("clusters", CLUSTER_COLUMNS, sorts="rows", noun="cluster"))
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         rows = {each.label: each for each in picture.clusters}
         well = sum(isinstance(each.status, NodeStatus) and each.status.health == "HEALTHY" for each in rows.values())
         said = f"{well} of {len(rows)} healthy {picture.glyphs.dot} enter opens one, :attach PLACE adds one"

@@ -9,24 +9,24 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from dfs_core.client import IfExists
-from dfs_tui.app import command_line
-from dfs_tui.app.command_line import Command, InvalidCommand, Known, is_pattern, matching_keys
-from dfs_tui.app.saved_settings import COMMANDS_MAX
-from dfs_tui.cluster import disk
-from dfs_tui.cluster.acts import BEGUN, Controller
-from dfs_tui.cluster.values import Level, NewNode, address_of
+from dfs_tui.app import command_parser
+from dfs_tui.app.command_parser import Command, CompletionSources, InvalidCommand, is_pattern, matching_keys
+from dfs_tui.app.saved_state import COMMANDS_MAX
+from dfs_tui.cluster import local_fs
+from dfs_tui.cluster.controller import BEGUN, Controller
+from dfs_tui.cluster.types import Level, NewNode, address_of
 from dfs_tui.files.state import COLUMNS, Order
-from dfs_tui.keys import VIEW_NAMES, in_view, shown_keys, where
-from dfs_tui.kit.paths import CommandCompletion, expand, path_offers, split_path, typed_path
-from dfs_tui.kit.text import TextDialog
+from dfs_tui.keymap import VIEW_NAMES, in_view, shown_keys, where
 from dfs_tui.logs.activity import CannotRepeat, activity_lines, repeating_command
-from dfs_tui.nodes.new_node import read_words
+from dfs_tui.nodes.new_node_form import read_words
 from dfs_tui.nodes.state import node_rows
 from dfs_tui.repair.state import worker_rows
 from dfs_tui.transfers.state import NAMES
+from dfs_tui.widgets.path_completion import CommandCompletion, expand, path_offers, split_path, typed_path
+from dfs_tui.widgets.text_dialog import TextDialog
 
 if TYPE_CHECKING:
-    from dfs_tui.app.bridge import Bridge
+    from dfs_tui.app.event_bridge import Bridge
 
 _ACTIONS = {"rm": "remove"}  # commands that are an action of the key table with another name
 
@@ -42,7 +42,7 @@ class Commands(Controller):
 
     def begin(self, line: str = "", *, palette: bool = False) -> None:
         """Open the command line, or the palette. `line`: the beginning of a command, or all of it."""
-        from dfs_tui.app.prompt import PromptDialog  # dialogs are imported when one is opened
+        from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
 
         dialog = PromptDialog(
             "What to do?" if palette else "Command",
@@ -58,18 +58,18 @@ class Commands(Controller):
 
     def _offers(self, *, palette: bool) -> Callable[[str], list[CommandCompletion]]:
         """Completions of a line, from what is known when it is typed: keys come and go meanwhile."""
-        return lambda text: [*(self._actions(text) if palette else ()), *command_line.offers(text, self._known())]
+        return lambda text: [*(self._actions(text) if palette else ()), *command_parser.offers(text, self._known())]
 
     async def _paths(self, line: str) -> Sequence[CommandCompletion]:
         """Completions of the path at the end of the line, if there is one."""
         typed = typed_path(line)
         if typed is None:
             return ()
-        return path_offers(typed, await disk.list_folder(split_path(typed.text)[1]))
+        return path_offers(typed, await local_fs.list_folder(split_path(typed.text)[1]))
 
-    def _known(self) -> Known:
+    def _known(self) -> CompletionSources:
         rows = node_rows(self.bridge.view)
-        return Known(
+        return CompletionSources(
             keys=self.bridge.keys.visible if self.app.view_name == "keys" else self.bridge.keys.entries,
             nodes=[row.name for row in rows],
             themes=sorted(self.app.available_themes),
@@ -104,7 +104,7 @@ class Commands(Controller):
 
     def _after_prompt(self, line: str, bridge: Bridge) -> None:
         """Do this if the cluster of `bridge` is still on screen. A command is remembered in any case."""
-        command = command_line.understood(line) if not line.startswith("!") else None
+        command = command_parser.understood(line) if not line.startswith("!") else None
         if command is not None:
             kept = [each for each in self.app.preferences.remembered.commands if each != command.line]
             self.app.preferences.change(commands=(*kept, command.line)[-COMMANDS_MAX:])
@@ -138,7 +138,7 @@ class Commands(Controller):
                     self.app.keys.transfer_to(target, moves=name == "mv")
             case "copies":
                 *path, number = words
-                copies = 0 if number == command_line.AS_ABOVE else int(number)
+                copies = 0 if number == command_parser.AS_ABOVE else int(number)
                 if self.app.offers("copies"):
                     await self.app.keys.choose_copies(" ".join(path).rstrip("/"), copies)
                 else:
@@ -221,7 +221,7 @@ class Commands(Controller):
         self.app.transfers.show_tab(tab)
 
     def _look_back(self, moment: str) -> None:
-        at_s = disk.read_moment(moment)
+        at_s = local_fs.read_moment(moment)
         if isinstance(at_s, str):
             self.say(at_s, Level.WARNING)
             return
@@ -230,7 +230,7 @@ class Commands(Controller):
 
     def _obey_node(self, words: tuple[str, ...]) -> None:
         what, *names = words
-        action = command_line.NODE_ACTIONS[what]
+        action = command_parser.NODE_ACTIONS[what]
         self.app.enter("nodes")
         if what == "add":
             new = read_words(names)
@@ -288,7 +288,7 @@ class Commands(Controller):
             self.say("This dashboard was opened with --read-only.", Level.WARNING)
             return
         try:
-            command = command_line.understood(repeating_command(entry))
+            command = command_parser.understood(repeating_command(entry))
         except (CannotRepeat, InvalidCommand) as error:
             self.say(str(error), Level.WARNING)
             return

@@ -20,54 +20,54 @@ from textual.widget import Widget
 from textual.widgets import ContentSwitcher, Static
 from textual.worker import Worker, WorkerState
 
-from dfs_tui.app.bridge import Bridge
 from dfs_tui.app.chaos import Chaos
-from dfs_tui.app.clusters import Clusters
+from dfs_tui.app.cluster_switcher import Clusters
 from dfs_tui.app.clusters_view import ClustersPane
 from dfs_tui.app.commands import Commands
-from dfs_tui.app.home import ClusterPane
-from dfs_tui.app.lists import Lists
-from dfs_tui.app.picture import Picture
+from dfs_tui.app.config import Settings
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.app.home_view import ClusterPane
+from dfs_tui.app.list_actions import Lists
 from dfs_tui.app.preferences import THEMES, Preferences
-from dfs_tui.app.settings import Settings
-from dfs_tui.app.status import Status
-from dfs_tui.app.views import FIRST, Views
-from dfs_tui.cluster.acts import Controller
+from dfs_tui.app.status_bars import Status
+from dfs_tui.app.view_model import ViewModel
+from dfs_tui.app.view_switcher import FIRST, Views
+from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.events import SourceFailed
+from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.state import Connection
-from dfs_tui.cluster.values import Level
-from dfs_tui.cluster.view import Pane
-from dfs_tui.files.acts import Keys
+from dfs_tui.cluster.types import Level
+from dfs_tui.files.actions import Keys
 from dfs_tui.files.folders import PARENT
-from dfs_tui.files.moving import Folders
+from dfs_tui.files.navigation import Folders
 from dfs_tui.files.view import KeysPane
-from dfs_tui.gateways.acts import Access
+from dfs_tui.gateways.actions import Access
 from dfs_tui.gateways.view import GatewaysPane
-from dfs_tui.keys import BESIDE, BOARD, MACHINE, PAST, SIDE_VIEWS, USUAL, VIEWS, WITHIN, in_view, where
-from dfs_tui.kit.cells import Glyphs
-from dfs_tui.kit.dialog import Dialog
-from dfs_tui.kit.fields import DropInput, FilterLine
-from dfs_tui.kit.lines import Hints, Lines, Tabs
-from dfs_tui.kit.messages import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
-from dfs_tui.kit.painting import Painting
-from dfs_tui.kit.palette import NearestColours
-from dfs_tui.kit.screen import MainScreen
-from dfs_tui.kit.table import MOVING
-from dfs_tui.logs.acts import Logs
+from dfs_tui.keymap import BESIDE, BOARD, MACHINE, PAST, SIDE_VIEWS, USUAL, VIEWS, WITHIN, in_view, where
+from dfs_tui.local_pane.actions import Sides
+from dfs_tui.local_pane.copy import Copying
+from dfs_tui.logs.actions import Logs
 from dfs_tui.logs.view import ActivityPane, LogsPane, TimelinePane
-from dfs_tui.nodes.acts import Nodes
+from dfs_tui.nodes.actions import Nodes
 from dfs_tui.nodes.view import NodesPane
-from dfs_tui.peers.acts import Links
+from dfs_tui.peers.actions import Links
 from dfs_tui.peers.view import PeersPane
-from dfs_tui.repair.acts import Repair
+from dfs_tui.repair.actions import Repair
 from dfs_tui.repair.view import RepairPane
-from dfs_tui.sides.acts import Sides
-from dfs_tui.sides.copying import Copying
-from dfs_tui.synced.acts import SyncedFolders
-from dfs_tui.synced.view import SyncedPane
-from dfs_tui.transfers.acts import Transfers
-from dfs_tui.transfers.drops import Drops
+from dfs_tui.sync.actions import SyncedFolders
+from dfs_tui.sync.view import SyncedPane
+from dfs_tui.transfers.actions import Transfers
+from dfs_tui.transfers.drop_handler import Drops
 from dfs_tui.transfers.view import TransfersPane
+from dfs_tui.widgets.cells import Glyphs
+from dfs_tui.widgets.color_palette import NearestColours
+from dfs_tui.widgets.dialog import Dialog
+from dfs_tui.widgets.fields import DropInput, FilterLine
+from dfs_tui.widgets.messages import ActionRequested, CursorMoved, FilterTyped, HeadingClicked, RowChosen
+from dfs_tui.widgets.screen import MainScreen
+from dfs_tui.widgets.screen_diff import ScreenDiff
+from dfs_tui.widgets.table import MOVING
+from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
 
 W = TypeVar("W", bound=Widget)
 
@@ -100,7 +100,7 @@ class DfsApp(App[None]):
         super().__init__(ansi_color=True if "NO_COLOR" in os.environ else None)
         if self.console.color_system == "256":
             self._filters.append(NearestColours())
-        self.painting = Painting()
+        self.painting = ScreenDiff()
         self.clear_pictures: Callable[[], None] = lambda: None  # those that the terminal itself draws
         self.bridge = bridge
         self.glyphs = glyphs
@@ -305,7 +305,7 @@ class DfsApp(App[None]):
         self.main_screen.set_class(stale and not self.no_color, "-stale")
         self.pane.say_state(self.bridge.picture(self.glyphs))
 
-    def picture(self) -> Picture:
+    def picture(self) -> ViewModel:
         """What to draw."""
         return replace(
             self.bridge.picture(self.glyphs),
@@ -352,7 +352,7 @@ class DfsApp(App[None]):
     def do(self, action: str) -> None:
         """Carry out an action, even if its key has another meaning in this view."""
         if own := self.settings.commands.get(action):
-            from dfs_tui.app.own import OwnCommands  # most users have none
+            from dfs_tui.app.user_commands import OwnCommands  # most users have none
 
             OwnCommands(self).begin(own)
         else:

@@ -10,25 +10,25 @@ from rich.cells import cell_len
 
 from dfs_core.advice import ADD_VAULT
 from dfs_core.client import NodeStatus
-from dfs_tui.app.picture import Picture
-from dfs_tui.cluster.drawing import brief
+from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.render import brief
 from dfs_tui.cluster.state import Connection
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit import charts
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
+from dfs_tui.cluster.types import Level
 from dfs_tui.logs.state import LEVELS
 from dfs_tui.nodes.state import GONE, SILENT, NodeState, making, node_rows
-from dfs_tui.peers.drawing import ban_words
-from dfs_tui.repair.drawing import BAR, bars, histogram, outlook, repair_lines
+from dfs_tui.peers.render import ban_words
+from dfs_tui.repair.render import BAR, bars, histogram, outlook, repair_lines
 from dfs_tui.repair.state import paused_words
 from dfs_tui.transfers.state import summarise
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_cell
 
 HEALTH_TONES: dict[str, Tone] = {"HEALTHY": "good", "DEGRADED": "warn", "AT RISK": "bad", "LOST": "bad"}
 
 
-def headline(picture: Picture, width: int, *, frozen: bool = False) -> Cell:
+def headline(picture: ViewModel, width: int, *, frozen: bool = False) -> Cell:
     """The first line of the screen. Parts that do not fit are left out, the least important first. The clock is at the
     end.
     """
@@ -53,13 +53,13 @@ def headline(picture: Picture, width: int, *, frozen: bool = False) -> Cell:
     return tuple(spans)
 
 
-def _starts(picture: Picture) -> bool:
+def _starts(picture: ViewModel) -> bool:
     """Do nodes start that were not away? Until they have, it is no problem that they do not answer."""
     starting = any(row.state is NodeState.STARTING for row in node_rows(picture.view))
     return making(picture.view) or (starting and picture.incident is None)
 
 
-def _state(picture: Picture) -> list[Cell]:
+def _state(picture: ViewModel) -> list[Cell]:
     view, now, glyphs = picture.view, picture.now, picture.glyphs
     match view.connection:
         case Connection.OPENING:
@@ -89,7 +89,7 @@ def _state(picture: Picture) -> list[Cell]:
             return [((f"{sign} {health or 'UNKNOWN'}", tone),)]
 
 
-def _figures(picture: Picture) -> list[Cell]:
+def _figures(picture: ViewModel) -> list[Cell]:
     view, keys, now, glyphs = picture.view, picture.keys, picture.now, picture.glyphs
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
     up = sum(row.state in (NodeState.UP, NodeState.DRAINING) for row in rows)
@@ -181,7 +181,7 @@ class Guide(msgspec.Struct, frozen=True):
 
     step: int = 1
 
-    def follow(self, picture: Picture, *, stores: bool, left: bool) -> Guide:
+    def follow(self, picture: ViewModel, *, stores: bool, left: bool) -> Guide:
         """`stores`: something was stored here, or is about to be. `left`: the user went on to other things."""
         rows = [row for row in node_rows(picture.view) if row.local]
         up = sum(row.state is NodeState.UP for row in rows)
@@ -196,7 +196,7 @@ class Guide(msgspec.Struct, frozen=True):
         )
         return Guide((self.step + 1) % (len(STEPS) + 1)) if done[self.step - 1] else self
 
-    def line(self, picture: Picture, view: str) -> Cell:
+    def line(self, picture: ViewModel, view: str) -> Cell:
         """What to do next, while `view` is on screen."""
         text = STEPS[self.step - 1]
         if making(picture.view) or any(row.state is NodeState.STARTING for row in node_rows(picture.view)):
@@ -219,7 +219,7 @@ _NOTICES: dict[Level, tuple[str, Tone, Tone]] = {
 }
 
 
-def status_lines(picture: Picture, width: int, *, graph: bool = False) -> list[Cell]:
+def status_lines(picture: ViewModel, width: int, *, graph: bool = False) -> list[Cell]:
     """The panel beside the node table. With `graph`, the throughput has its own panel."""
     view = picture.view
     newest = view.freshest
@@ -275,7 +275,7 @@ def _vaults_in_words(report: NodeStatus) -> str:
     return f"Vaults alone cannot restore all yet: {answer.removeprefix('no: ')}"
 
 
-def _copies_in_words(picture: Picture, report: NodeStatus, quiet: Tone) -> Cell:
+def _copies_in_words(picture: ViewModel, report: NodeStatus, quiet: Tone) -> Cell:
     """By keys; by chunks, which the leader always counts, if there are too many keys."""
     counts, wanted = picture.keys.by_copies, report.copies
     if picture.wanted.chosen and report.copies_found:
@@ -300,7 +300,7 @@ def _copies_in_words(picture: Picture, report: NodeStatus, quiet: Tone) -> Cell:
     return cell(f"Every key has {wanted} copies.", quiet)
 
 
-def _histogram(picture: Picture, wanted: int, quiet: Tone) -> list[Cell]:
+def _histogram(picture: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
     """By keys, while the leader has not counted the chunks."""
     known = {copies: count for copies, count in picture.keys.by_copies.items() if copies >= 0}
     counts = {copies: count for copies, count in known.items() if copies < wanted}
@@ -320,7 +320,7 @@ def space_of(report: NodeStatus) -> tuple[int, int]:
     return sum(max(peer.bytes, 0) for peer in peers), offered_bytes
 
 
-def _throughput(picture: Picture, width: int, quiet: Tone) -> list[Cell]:
+def _throughput(picture: ViewModel, width: int, quiet: Tone) -> list[Cell]:
     glyphs = picture.glyphs
     lines: list[Cell] = []
     room = max(min(width - 16, 60), 8)
@@ -336,7 +336,7 @@ def _throughput(picture: Picture, width: int, quiet: Tone) -> list[Cell]:
     return lines
 
 
-def banner(picture: Picture) -> Cell:
+def banner(picture: ViewModel) -> Cell:
     """What is wrong with the connection, the age of the data, and the next try; empty if all is well."""
     view = picture.view
     match view.connection:
@@ -372,7 +372,7 @@ def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
 
 
-def partial(picture: Picture) -> Cell:
+def partial(picture: ViewModel) -> Cell:
     """Which nodes do not answer while others do; empty if all do, or are stopped on purpose."""
     view = picture.view
     if view.connection is not Connection.LIVE:

@@ -10,11 +10,11 @@ from typing import ClassVar
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
 
-from dfs_tui.keys import MOVES, KeyTable, in_view, shown_keys, where
-from dfs_tui.kit.cells import Column, Glyphs, Row, cell, text_of
-from dfs_tui.kit.fields import Field
-from dfs_tui.kit.listing import ListDialog
-from dfs_tui.kit.table import VirtualTable
+from dfs_tui.keymap import MOVES, KeyTable, in_view, shown_keys, where
+from dfs_tui.widgets.cells import Column, Glyphs, Row, cell, text_of
+from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.list_dialog import ListDialog
+from dfs_tui.widgets.table import VirtualTable
 
 _COLUMNS = (Column("key", "KEY", 18), Column("label", "", 12, priority=1), Column("text", "WHAT IT DOES", 30, flex=1))
 

@@ -13,15 +13,15 @@ from typing import Any
 from textual.theme import Theme
 
 from dfs_tui.app import state_file
+from dfs_tui.app.config import understood as read_settings
 from dfs_tui.app.headline import Guide
-from dfs_tui.app.saved_settings import SavedSettings, merged, understood, written
-from dfs_tui.app.settings import understood as read_settings
-from dfs_tui.app.views import FIRST
-from dfs_tui.cluster.acts import Controller
+from dfs_tui.app.saved_state import SavedSettings, merged, understood, written
+from dfs_tui.app.view_switcher import FIRST
+from dfs_tui.cluster.controller import Controller
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.values import Direction, Level
+from dfs_tui.cluster.types import Direction, Level
 from dfs_tui.files.state import Order
-from dfs_tui.keys import VIEW_NAMES
+from dfs_tui.keymap import VIEW_NAMES
 
 DARK = Theme(
     name="dfs-dark",

@@ -7,7 +7,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from dfs_tui.cluster.disk import given_path
+from dfs_tui.cluster.local_fs import given_path
 
 BYTES_MAX = 1 << 20
 

@@ -24,11 +24,11 @@ from msgspec.structs import replace
 
 from dfs_core.client import AccessEntry, KeyEntry, NodeStatus, PeerStatus, Transfer, WatchedFolder, WorkerStatus
 from dfs_tui.cluster import events
-from dfs_tui.cluster.disk import given_path
 from dfs_tui.cluster.events import SourceEvent
+from dfs_tui.cluster.local_fs import given_path
 from dfs_tui.cluster.source import Clock, Emit, Source, SourceError
-from dfs_tui.cluster.values import Level, blanks
-from dfs_tui.kit import format as fmt
+from dfs_tui.cluster.types import Level, blanks
+from dfs_tui.widgets import format as fmt
 
 FORMAT = 2  # 1: of version 0.3 and older
 BYTES_MAX = 1 << 28

@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, TypeVar
 from dfs_core.client import DfsError, OutcomeUnknown, PeerTimeout, PeerUnreachable
 from dfs_core.clock import Clock as Clock
 from dfs_core.clock import SystemClock as SystemClock
-from dfs_core.words import short_id
+from dfs_core.util.format import short_id
 from dfs_tui.cluster.events import SourceEvent
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.cluster.processes import Supervisor
+    from dfs_tui.cluster.node_processes import Supervisor
 
 CALL_S = 30.0
 R = TypeVar("R")

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from dfs_core.client import AccessEntry, NodeStatus, OperatorStatus, WorkerStatus
 from dfs_tui.cluster import events
-from dfs_tui.cluster.values import RESTING, DrainReport, LocalNode
-from dfs_tui.kit import format as fmt
+from dfs_tui.cluster.types import RESTING, DrainReport, LocalNode
+from dfs_tui.widgets import format as fmt
 
 SETTLED_S = 2.0  # seconds of draining before a remaining time is shown
 SAFE = "empty: safe to remove"

@@ -9,9 +9,9 @@ from typing import NamedTuple
 from dfs_tui.files.copies import WantedCopies
 from dfs_tui.files.key_table import KeyTable
 from dfs_tui.files.state import KeyIndex, Order, leaf_of, parent_of
-from dfs_tui.kit import charts
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 PARENT = ".."  # the id of the row that leads to the folder above; no key has this name
 FOLDER_SORTS = ("key", "size", "keys", "copies", "age")

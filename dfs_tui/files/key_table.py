@@ -15,7 +15,7 @@ from operator import attrgetter
 from typing import overload
 
 from dfs_core.client import KeyEntry
-from dfs_tui.kit.filter import plain
+from dfs_tui.widgets.filter import plain
 
 PAGE_KEYS = 256  # a changed page is written again, and a page that is asked for a name is split into names
 NUMBERS = ("version", "size", "stored_ms", "copies", "mode")  # what lists show of an entry

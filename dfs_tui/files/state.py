@@ -11,7 +11,7 @@ import msgspec
 from dfs_core.client import KeyEntry
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
 from dfs_tui.files.key_table import KeyTable, Rows
-from dfs_tui.kit.filter import Filter, Ordering
+from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
 # By column: do large values come first, and the number in `KeyTable`.

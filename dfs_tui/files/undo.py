@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dfs_core.client import FileVersion, KeyEntry, NotFound, VersionChanged
 from dfs_tui.cluster.source import SourceError, Unanswered
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit import format as fmt
+from dfs_tui.cluster.types import Level
+from dfs_tui.widgets import format as fmt
 
 if TYPE_CHECKING:
     from dfs_core.client import Client
-    from dfs_tui.app.bridge import Bridge, Doing
+    from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 UNDO_MAX = 20
 AT_ONCE = 256  # requests: the log decides that many together
@@ -308,13 +308,17 @@ class Steps:
 
 
 async def with_each(
-    bridge: Bridge, doing: Doing, did: str, items: Sequence[Item], act: Callable[[Client, Item], Awaitable[object]]
+    bridge: Bridge,
+    doing: RunningAction,
+    did: str,
+    items: Sequence[Item],
+    act: Callable[[Client, Item], Awaitable[object]],
 ) -> None:
     """Do this with all items, many at once. SourceError: some have failed; the others are `did`.
 
     Unanswered: of some, the outcome is not known.
     """
-    from dfs_core.client.folders.batches import each, in_flight  # imported here: the first picture does not need it
+    from dfs_core.client.folders.common import each, in_flight  # imported here: the first picture does not need it
 
     failed: list[str] = []
     done, kind = 0, SourceError

@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from dfs_core.client import KeyEntry
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 
 def version_columns(versions: Iterable[KeyEntry]) -> tuple[Column, ...]:

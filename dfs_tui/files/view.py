@@ -7,21 +7,21 @@ from typing import TYPE_CHECKING, ClassVar
 
 from textual.binding import Binding, BindingType
 
+from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.state import Connection
-from dfs_tui.cluster.view import Pane
-from dfs_tui.files.drawing import KEY_COLUMNS, key_cells, key_detail, keys_empty
 from dfs_tui.files.folders import FOLDER_COLUMNS, PARENT, folder_cells, folder_detail
+from dfs_tui.files.render import KEY_COLUMNS, key_cells, key_detail, keys_empty
 from dfs_tui.files.state import KeyIndex
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Row, cell
-from dfs_tui.kit.lines import Lines
-from dfs_tui.kit.marks import Marks
-from dfs_tui.kit.messages import ActionRequested
-from dfs_tui.kit.table import VirtualTable
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Row, cell
+from dfs_tui.widgets.messages import ActionRequested
+from dfs_tui.widgets.row_marks import Marks
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
-    from dfs_tui.sides.view import MachineTable
+    from dfs_tui.app.view_model import ViewModel
+    from dfs_tui.local_pane.view import MachineTable
 
 
 _NONE = (cell("The selected key is shown here in full.", "dim"),)
@@ -72,7 +72,7 @@ class KeysPane(Pane):
         beside = self.beside
         return beside if beside is not None and beside.display and self.screen.focused is beside else self.table
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         index, folders = picture.listed, picture.folders
         wanted = folders.wanted = picture.wanted
         stale = picture.view.connection is not Connection.LIVE
@@ -101,7 +101,7 @@ class KeysPane(Pane):
             beside.show(picture)
         self.show_detail(picture)
 
-    def show_detail(self, picture: Picture) -> None:
+    def show_detail(self, picture: ViewModel) -> None:
         """Show what is known about the row under the cursor."""
         if not self.detail.display or not self.detail.size.width:
             return
@@ -110,7 +110,7 @@ class KeysPane(Pane):
         self.detail.set_lines(lines or _NONE)
 
     @staticmethod
-    def _detail(picture: Picture, row: str, width: int, height: int) -> list[Cell]:
+    def _detail(picture: ViewModel, row: str, width: int, height: int) -> list[Cell]:
         entry = picture.listed.entries.get(row)
         if entry is not None:
             return key_detail(entry, picture, width, height)
@@ -127,14 +127,14 @@ class KeysPane(Pane):
         return list(dict.fromkeys(found))  # a key may be marked together with its folder
 
     @staticmethod
-    def _heading(picture: Picture, *, one_folder: bool) -> str:
+    def _heading(picture: ViewModel, *, one_folder: bool) -> str:
         folder = fmt.clip_middle(fmt.printable(picture.folders.path), 60, picture.glyphs.ellipsis)
         past = picture.past
         when = "" if past is None else "deleted" if past.deleted else f"as of {fmt.when(past.at_s)}"
         said = ["Keys", folder if one_folder else "", when]
         return f" {picture.glyphs.crumb} ".join(part for part in said if part)
 
-    def _said(self, picture: Picture, *, one_folder: bool) -> str:
+    def _said(self, picture: ViewModel, *, one_folder: bool) -> str:
         index, marks, folders = picture.listed, picture.marks, picture.folders
         total = fmt.count(len(index.entries))
         dot = f" {picture.glyphs.dot} "

@@ -8,16 +8,16 @@ import msgspec
 
 from dfs_core.advice import MAKE_KEY
 from dfs_core.client import AccessEntry
-from dfs_tui.cluster.drawing import why_empty
+from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Row, cell
-from dfs_tui.kit.table import VirtualTable
 from dfs_tui.nodes.state import node_rows
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Row, cell
+from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
+    from dfs_tui.app.view_model import ViewModel
 
 
 class Gateway(msgspec.Struct, frozen=True):
@@ -95,7 +95,7 @@ class GatewaysPane(Pane):
         self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="access key")
         self.boxes.append(self.keys)
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         absent = why_empty(picture, "Gateways")
         found = {gateway.id: gateway for gateway in gateways(picture.view)}
         self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items()}

@@ -8,10 +8,10 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_tui.cluster.events import ActivityAdvanced, ActivityBegun, ActivityEnded, ActivityEvent
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Glyphs, Row, Tone, cell
-from dfs_tui.logs.drawing import LEVEL_TONES
+from dfs_tui.logs.render import LEVEL_TONES
 from dfs_tui.logs.state import LogLine
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 ENTRIES_MAX = 500
 

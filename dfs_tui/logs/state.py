@@ -8,9 +8,9 @@ from itertools import islice
 import msgspec
 
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.filter import Filter, parted
+from dfs_tui.cluster.types import Level
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.filter import Filter, parted
 
 LINES_MAX = 5000  # a busy hour; older lines are in the nodes' own logs
 LEVELS = tuple(Level)  # the gravest last

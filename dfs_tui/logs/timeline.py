@@ -17,10 +17,10 @@ import msgspec
 from dfs_core.client import NodeStatus
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.state import ClusterView, Connection, node_names
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Glyphs, Row, Tone, cell
+from dfs_tui.cluster.types import Level
 from dfs_tui.nodes.state import NodeRow, NodeState, making, node_rows, takers
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 SETTLED_S = 3.0  # seconds without a change before a number is reported
 

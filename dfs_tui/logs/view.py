@@ -5,21 +5,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.drawing import why_empty
+from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.render import why_empty
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.cluster.values import Level
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Row, cell, text_of, widened
-from dfs_tui.kit.table import VirtualTable
+from dfs_tui.cluster.types import Level
 from dfs_tui.logs.activity import ACTIVITY_COLUMNS, activity_cells, activity_empty
-from dfs_tui.logs.drawing import LogLook, LogRows, line_of, log_empty
+from dfs_tui.logs.render import LogLook, LogRows, line_of, log_empty
 from dfs_tui.logs.state import WINDOWS, EventLog
 from dfs_tui.logs.timeline import TIMELINE_LONG_COLUMNS, incident_step_cells, timeline_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Row, cell, text_of, widened
+from dfs_tui.widgets.table import VirtualTable
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
+    from dfs_tui.app.view_model import ViewModel
 
 
 _LEVELS = {Level.INFO: "all levels", Level.WARNING: "warnings and errors", Level.ERROR: "errors only"}
@@ -65,7 +65,7 @@ class LogsPane(Pane):
         if on:
             self.table.action_edge(1)
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         log, glyphs, look = picture.log, picture.glyphs, self.look
         self._view, self._log = picture.view, log
         log.pass_time(picture.wall_s)
@@ -83,7 +83,7 @@ class LogsPane(Pane):
         self.table.set_rows(self._rows.ids, cells, empty=log_empty(picture))
         self.table.set_title("Logs", f" {glyphs.dot} ".join(self._said(picture)))
 
-    def _said(self, picture: Picture) -> list[str]:
+    def _said(self, picture: ViewModel) -> list[str]:
         log = picture.log
         said = ["following"] if self.follows else ["not following"] if self.table.follow != "end" else []
         said.append(_LEVELS[log.level])
@@ -104,7 +104,7 @@ class TimelinePane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("timeline", TIMELINE_LONG_COLUMNS, noun="moment"))
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         rows = {moment.id: (incident, moment) for incident, moment in picture.timeline.rows()}
         self.table.set_title("Timeline", fmt.plural(len(picture.timeline.incidents), "incident") if rows else "")
         self.table.set_rows(
@@ -123,7 +123,7 @@ class ActivityPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("activity", ACTIVITY_COLUMNS, follow="start", sorts="rows", noun="action"))
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         entries = picture.activity.entries
         self.table.set_title("Activity", "actions of this dashboard, as commands")
         self.table.set_rows(

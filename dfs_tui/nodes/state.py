@@ -9,10 +9,10 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load, PeerStatus
-from dfs_tui.cluster.changes import Counted
 from dfs_tui.cluster.state import ClusterView, Connection, Link, Reported
-from dfs_tui.cluster.values import LocalNode, NewNode, ProcessState, address_of, filled
-from dfs_tui.kit import format as fmt
+from dfs_tui.cluster.trends import Counted
+from dfs_tui.cluster.types import LocalNode, NewNode, ProcessState, address_of, filled
+from dfs_tui.widgets import format as fmt
 
 
 class NodeState(StrEnum):

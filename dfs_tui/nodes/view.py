@@ -8,24 +8,24 @@ from typing import TYPE_CHECKING
 from textual.app import ComposeResult
 from textual.containers import Container
 
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit.cells import Cell, Column, Row, cell, widened
-from dfs_tui.kit.lines import Lines
-from dfs_tui.kit.table import VirtualTable
-from dfs_tui.nodes.drawing import NODE_COLUMNS_WIDE, node_cells, node_detail, nodes_empty, operator_lines
-from dfs_tui.nodes.load import limits, load_words, node_load_lines, running
+from dfs_tui.cluster.pane import Pane
+from dfs_tui.nodes.load_graphs import limits, load_words, node_load_lines, running
+from dfs_tui.nodes.render import NODE_COLUMNS_WIDE, node_cells, node_detail, nodes_empty, operator_lines
 from dfs_tui.nodes.state import NAME_MAX, NodeRow, node_rows
 from dfs_tui.nodes.traffic import Moved
+from dfs_tui.widgets.cells import Cell, Column, Row, cell, widened
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
+    from dfs_tui.app.view_model import ViewModel
 
 
 _NONE = (cell("The selected node is shown here in full.", "dim"),)
 
 
 def list_nodes(
-    pane: Pane, picture: Picture, columns: Sequence[Column], moved: Callable[[str], Moved | None] = lambda _: None
+    pane: Pane, picture: ViewModel, columns: Sequence[Column], moved: Callable[[str], Moved | None] = lambda _: None
 ) -> tuple[dict[str, NodeRow], str]:
     """Show all nodes in the table. Returns them by row, and how many are marked."""
     rows = {row.id: row for row in node_rows(picture.view)}
@@ -59,7 +59,7 @@ class NodesPane(Pane):
             yield self.detail
             yield self.load
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         rows, marked = list_nodes(self, picture, NODE_COLUMNS_WIDE, picture.traffic.moved)
         self.table.set_title("Nodes", marked or limits([*rows.values()]))
         chosen = rows.get(self.table.cursor_id)

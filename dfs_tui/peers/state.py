@@ -6,8 +6,8 @@ import msgspec
 
 from dfs_core.client import PeerStatus
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.cluster.values import address_of
-from dfs_tui.kit import format as fmt
+from dfs_tui.cluster.types import address_of
+from dfs_tui.widgets import format as fmt
 
 
 class PeerLink(msgspec.Struct, frozen=True):

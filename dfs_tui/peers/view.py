@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dfs_tui.cluster.drawing import why_empty
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Row, cell, widened
-from dfs_tui.kit.lines import Lines
-from dfs_tui.kit.table import VirtualTable
+from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.render import why_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
-from dfs_tui.peers.drawing import PEER_COLUMNS, link_detail, peer_cells, peers_empty
+from dfs_tui.peers.render import PEER_COLUMNS, link_detail, peer_cells, peers_empty
 from dfs_tui.peers.state import peer_links
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Row, cell, widened
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
+    from dfs_tui.app.view_model import ViewModel
 
 
 class PeersPane(Pane):
@@ -28,7 +28,7 @@ class PeersPane(Pane):
             VirtualTable("peers", PEER_COLUMNS, sorts="rows", noun="link"), Lines("peer-detail", classes="panel")
         )
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         links = {link.id: link for link in peer_links(picture.view)}
         self.nodes_by_row = {
             name: (row_id(picture.view, link.nodes[1]), row_id(picture.view, link.nodes[0]))

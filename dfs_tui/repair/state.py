@@ -8,8 +8,8 @@ import msgspec
 
 from dfs_core.client import WorkerStatus
 from dfs_tui.cluster.state import ClusterView, node_names
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, Column, Glyphs, Item, Row, Tone, cell
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Item, Row, Tone, cell
 
 WORKER_COLUMNS = (
     Column("node", "NODE", 8),

@@ -8,23 +8,23 @@ from typing import TYPE_CHECKING
 from textual.app import ComposeResult
 from textual.containers import Container
 
-from dfs_tui.cluster.drawing import why_empty
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import Cell, cell, widened
-from dfs_tui.kit.lines import BoxTitles, Lines
-from dfs_tui.kit.table import VirtualTable
+from dfs_tui.cluster.pane import Pane
+from dfs_tui.cluster.render import why_empty
 from dfs_tui.nodes.state import NAME_MAX, row_id
-from dfs_tui.peers.drawing import reach_lines
+from dfs_tui.peers.render import reach_lines
 from dfs_tui.peers.state import reach_of
-from dfs_tui.repair.drawing import WEAK_COLUMNS, WeakKeys, heal_line, histogram, outlook, weak_cells
+from dfs_tui.repair.render import WEAK_COLUMNS, WeakKeys, heal_line, histogram, outlook, weak_cells
 from dfs_tui.repair.state import WORKER_COLUMNS, worker_cells, worker_rows, workers_empty
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, cell, widened
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
+    from dfs_tui.app.view_model import ViewModel
 
 
-def list_weak(table: VirtualTable, weak: WeakKeys, picture: Picture, empty: Sequence[Cell] = ()) -> bool:
+def list_weak(table: VirtualTable, weak: WeakKeys, picture: ViewModel, empty: Sequence[Cell] = ()) -> bool:
     """Show the keys with the fewest copies. False: there are none."""
     rows, wanted, width = weak.rows(picture), picture.wanted, table.name_width("key")
     title = "Keys with too few copies" if wanted.chosen else f"Keys below {wanted.usual} copies"
@@ -54,7 +54,7 @@ class RepairPane(Pane):
     def told(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         return (self.table, self.reach, self.weak), ()
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         rows = worker_rows(picture.view)
         self.nodes_by_row = {row: (row_id(picture.view, row.rpartition("/")[0]),) for row in rows}
         self.table.set_columns(widened(WORKER_COLUMNS, "node", [name for name, _ in rows.values()], NAME_MAX))
@@ -80,14 +80,14 @@ class RepairPane(Pane):
         list_weak(self.weak, self._weakest, picture, [self._none_weak(picture)])
 
     @staticmethod
-    def _none_weak(picture: Picture) -> Cell:
+    def _none_weak(picture: ViewModel) -> Cell:
         if not any(copies >= 0 for copies in picture.keys.by_copies):
             return cell("No key was counted yet." if picture.view.reports else "", "dim")
         enough = "enough" if picture.wanted.chosen else str(picture.copies_wanted)
         return cell(f"Every key that was counted has {enough} copies.", "good")
 
     @staticmethod
-    def _copies(picture: Picture) -> list[Cell]:
+    def _copies(picture: ViewModel) -> list[Cell]:
         newest = picture.view.freshest
         if newest is None:
             return []

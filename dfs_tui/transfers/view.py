@@ -7,12 +7,9 @@ from typing import TYPE_CHECKING
 
 from textual.app import ComposeResult
 
+from dfs_tui.cluster.pane import Pane
 from dfs_tui.cluster.state import node_names
-from dfs_tui.cluster.view import Pane
-from dfs_tui.kit.cells import Cell, Row, cell
-from dfs_tui.kit.lines import Lines
-from dfs_tui.kit.table import VirtualTable
-from dfs_tui.transfers.drawing import (
+from dfs_tui.transfers.render import (
     TRANSFER_COLUMNS,
     counts,
     summary_line,
@@ -22,15 +19,18 @@ from dfs_tui.transfers.drawing import (
     what_is_left,
 )
 from dfs_tui.transfers.state import Transfer, in_order, in_tab, summarise
-from dfs_tui.transfers.watched import watched_cells, watched_folders
+from dfs_tui.transfers.watched_folders import watched_cells, watched_folders
+from dfs_tui.widgets.cells import Cell, Row, cell
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
 
 if TYPE_CHECKING:
-    from dfs_tui.app.picture import Picture
+    from dfs_tui.app.view_model import ViewModel
 
 
 def list_transfers(
     table: VirtualTable,
-    picture: Picture,
+    picture: ViewModel,
     shown: Iterable[Transfer],
     empty: Sequence[Cell],
     *,
@@ -78,7 +78,7 @@ class TransfersPane(Pane):
         if self._unfinished and self.table.cursor_id not in self._unfinished:
             self.table.select(self._unfinished[0])
 
-    def show(self, picture: Picture) -> None:
+    def show(self, picture: ViewModel) -> None:
         every = in_order(picture.transfers.values())
         summary = summarise(every, picture.now)
         marks = self.table.marked = picture.row_marks.get("transfers")
@@ -97,7 +97,7 @@ class TransfersPane(Pane):
         self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
         list_transfers(self.table, picture, shown, self._empty(picture), folders=folders)
 
-    def _empty(self, picture: Picture) -> list[Cell]:
+    def _empty(self, picture: ViewModel) -> list[Cell]:
         if self.tab == "all" or not picture.transfers:
             return transfers_empty(picture)
         return [cell(f"No transfer is in '{self.tab}'.", ""), (), cell("[ and ] go through the tabs", "dim")]

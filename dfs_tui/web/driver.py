@@ -15,8 +15,8 @@ from typing import Any
 from textual.app import App
 from textual.drivers.web_driver import WebDriver
 
-from dfs_tui.kit.painting import Painting
-from dfs_tui.start.shutdown import hang_up
+from dfs_tui.startup.shutdown import hang_up
+from dfs_tui.widgets.screen_diff import ScreenDiff
 
 TAKEN = (signal.SIGINT, signal.SIGTERM)  # signals that Textual takes over
 
@@ -28,7 +28,7 @@ class BrowserDriver(WebDriver):
         super().__init__(app, **options)
         self._write = partial(self._send, self.fileno)
         self._gone = False
-        self.painting = getattr(app, "painting", Painting())
+        self.painting = getattr(app, "painting", ScreenDiff())
 
     def write(self, data: str) -> None:
         """Write what the window does not show yet."""

@@ -22,7 +22,7 @@ from aiohttp import WSMsgType, web
 from textual_serve.app_service import AppService
 from textual_serve.download_manager import DownloadManager
 
-from dfs_tui.transfers.private import PrivateFolder
+from dfs_tui.transfers.temp_dirs import PrivateFolder
 from dfs_tui.web import page
 from dfs_tui.web.access import COOKIE, AccessControl, TokenCheck
 

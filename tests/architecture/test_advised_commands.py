@@ -60,7 +60,9 @@ def test_commands_and_metrics_of_the_operations_manual_exist():
     assert set(re.findall(r"\bdfs_\w+", manual)) <= figures
 
 
-@pytest.mark.parametrize("module", ["model/health", "cli/doctor", "server/upkeep/health", "server/upkeep/alerts"])
+@pytest.mark.parametrize(
+    "module", ["model/health", "cli/commands/doctor", "server/maintenance/health", "server/maintenance/alerts"]
+)
 def test_what_judges_the_cluster_takes_its_advice_from_one_place(module):
     (source,) = [each for each in sources() if each.path == f"dfs_core/{module}.py"]
     own = [line for text in texts(source.nodes) for line in COMMAND.findall(text)]

@@ -31,7 +31,7 @@ def test_every_safeguard_names_the_test_that_removes_it():
 
 
 def test_code_that_a_document_names_is_there():
-    """Paths like `chunks/holders.py`, below the root or one of our packages."""
+    """Paths like `chunks/manager.py`, below the root or one of our packages."""
     wrong = []
     for name in DOCUMENTS:
         for path in re.findall(r"`((?:[a-z_]+/)+[a-z_]+\.(?:py|md|json|toml))`", text_of(name)):

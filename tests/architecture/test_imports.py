@@ -68,7 +68,7 @@ def test_the_command_line_loads_no_node_before_it_is_asked_for_one():
 
 
 def test_a_node_on_loopback_loads_no_multicast():
-    assert not within(loaded_by("dfs_core.server.node", "dfs_core.server.joining"), ("zeroconf",))
+    assert not within(loaded_by("dfs_core.server.node", "dfs_core.server.cluster_join"), ("zeroconf",))
 
 
 def test_asking_for_the_version_loads_no_command_line():
@@ -82,6 +82,6 @@ def test_asking_for_the_version_loads_no_command_line():
 
 
 def test_the_view_of_the_dashboard_loads_no_terminal():
-    plain = [module for module in below("dfs_tui") if module.endswith((".state", ".drawing"))]
+    plain = [module for module in below("dfs_tui") if module.endswith((".state", ".render"))]
     assert len(plain) > 10
     assert not within(loaded_by(*plain), ("asyncio", "ssl", "textual"))

@@ -12,7 +12,7 @@ import dfs_core.local
 import dfs_core.server
 from dfs_core import errors
 from dfs_core.client import Client
-from dfs_core.encoding import control_messages, upkeep_messages
+from dfs_core.encoding import admin_messages, control_messages
 from dfs_core.encoding.messages import declared_in
 
 from .source_tree import ROOT, maker, tracked_files
@@ -48,7 +48,7 @@ def test_every_method_of_a_client_is_documented():
 
 def test_every_event_that_is_sent_can_be_imported():
     """An event answers nothing and is answered by nothing. What a transfer tells its own client is none."""
-    messages = (*declared_in(control_messages), *declared_in(upkeep_messages))
+    messages = (*declared_in(control_messages), *declared_in(admin_messages))
     replies = {message.reply for message in messages}
     events = {message.__name__ for message in messages if not message.senders and message not in replies}
     assert events - {"FileMoved", "VerifyProgressed"} == named_in("Events")

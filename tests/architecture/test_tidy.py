@@ -70,7 +70,7 @@ def calls(source: Source) -> list[tuple[int, str]]:
 
 def test_the_core_is_told_the_time_and_handed_its_dice():
     """What the simulation runs must replay from a seed: no clock but `dfs_core.clock`, no dice of the whole process."""
-    shell = tuple(f"dfs_core/{each}" for each in ("cli/", "local/", "client/", "gateway/", "importing/", "clock.py"))
+    shell = tuple(f"dfs_core/{each}" for each in ("cli/", "local/", "client/", "gateway/", "s3_import/", "clock.py"))
     wrong = []
     for source in sources_with(IMPURE):
         if source.path.startswith(shell) or not source.path.startswith("dfs_core/"):

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from dfs_tui.app.saved_settings import SavedSettings, written
+from dfs_tui.app.saved_state import SavedSettings, written
 from dfs_tui.web.access import ListenAddress
 from tests.tui.web.test_server import serve
 

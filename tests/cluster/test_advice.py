@@ -24,32 +24,32 @@ from msgspec.structs import replace
 from dfs_core import advice
 from dfs_core.advice import Advice
 from dfs_core.catalog.log import LogStore
-from dfs_core.cli import queueing
-from dfs_core.client.synced.listed import SyncedFolder
+from dfs_core.cli.commands import queue
+from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.clock import SystemClock
+from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, NodeStatus
-from dfs_core.encoding.upkeep_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.errors import NotLeader, StoreError, StoreFull
-from dfs_core.gateway import serving
+from dfs_core.gateway import run
 from dfs_core.limits import GIB
-from dfs_core.local import machine, process, state
+from dfs_core.local import disk_checks, process, state
 from dfs_core.local.service import ServiceState
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.health import STATES
 from dfs_core.model.ids import Address
-from dfs_core.replication.chunks import holders
-from dfs_core.replication.log import starts
+from dfs_core.replication.chunks import manager
+from dfs_core.replication.log import start_counter
 from dfs_core.replication.log.consensus import Consensus
-from dfs_core.server import Node, mending
+from dfs_core.server import Node, db_repair
 from dfs_core.server.api import status
 from dfs_core.server.config import IDENTITY_NAME
-from dfs_core.server.members.returns import Returns
+from dfs_core.server.members.return_grace import Returns
 from dfs_core.store.base import Usage
-from dfs_core.store.hold import HoldingStore
+from dfs_core.store.deletion_hold import HoldingStore
 from dfs_tui.cluster import events
-from dfs_tui.cluster.drawing import lost
+from dfs_tui.cluster.render import lost
 from dfs_tui.gateways.view import access_empty
-from dfs_tui.kit.cells import text_of
+from dfs_tui.widgets.cells import text_of
 from tests.support.certificates import self_signed
 from tests.tui.worlds import view_of
 from tests.world import World, answer_when
@@ -58,14 +58,14 @@ FILES = {f"file {number}": Random(number).randbytes(200_000) for number in range
 TABLE = {name: each for name, each in vars(advice).items() if isinstance(each, Advice)}
 PATIENCE_S = 60.0
 SOONER = {
-    "cli.cluster.LOOK_S": 0.2,
-    "cli.cluster.REPORTED_S": 1.0,
-    "replication.log.levels.PATIENCE_S": 1.0,
-    "server.upkeep.followers.STUCK_S": 2.0,
-    "server.upkeep.health.REPEAT_S": 0.6,
-    "server.upkeep.health.SHARE_S": 0.2,
-    "server.upkeep.health.SILENT_S": 2.0,
-    "server.upkeep.holding.LOOK_S": 0.2,
+    "cli.commands.cluster.LOOK_S": 0.2,
+    "cli.commands.cluster.REPORTED_S": 1.0,
+    "replication.log.feature_level.PATIENCE_S": 1.0,
+    "server.maintenance.follower_lag.STUCK_S": 2.0,
+    "server.maintenance.health.REPEAT_S": 0.6,
+    "server.maintenance.health.SHARE_S": 0.2,
+    "server.maintenance.health.SILENT_S": 2.0,
+    "server.maintenance.vault_hold.LOOK_S": 0.2,
 }
 pytestmark = pytest.mark.timeout(400)  # a busy machine may need much of it several times
 _covered: set[Advice] = set()
@@ -278,7 +278,7 @@ async def test_a_machine_goes_on_alone_if_the_other_one_is_lost(own_world):
         _, said = await own_world.run(*shlex.split(force)[1:], folder="n1")
         name = re.search(r"--destroyed \S+", said)
         assert name, said
-        unfinished = own_world.place / "n1" / mending.NEXT_NAME
+        unfinished = own_world.place / "n1" / db_repair.NEXT_NAME
         unfinished.touch()
         again = await refuses(own_world, advice.FORCE_AGAIN, "n1")
         assert again == [force]
@@ -358,7 +358,7 @@ async def test_one_of_three_voters_that_often_goes_is_replaced_by_a_witness(own_
 
 @state_of(advice.ALLOW, advice.HEAL)
 async def test_a_store_succeeds_when_the_other_node_is_back(own_world, monkeypatch):
-    monkeypatch.setattr(holders, "RETURN_S", 0.5)
+    monkeypatch.setattr(manager, "RETURN_S", 0.5)
     vault = await own_world.join("vault")
     await types(own_world, "dfs-core settings copies 2")
     await types(own_world, f"dfs-core peers ban {vault.node_id.short} --for 1h")
@@ -488,7 +488,7 @@ def put_back(world: World, folder: str) -> None:
 
 async def refused(world: World, monkeypatch: pytest.MonkeyPatch) -> Node:
     """The second node, whose disk was set back, so that the others refuse it."""
-    monkeypatch.setattr(starts, "stamp_of", lambda _: None)  # as with the image of a disk
+    monkeypatch.setattr(start_counter, "stamp_of", lambda _: None)  # as with the image of a disk
     other = next(node for node in world.nodes.values() if node is not world.node)
     folder = world.folders[other.node_id]
     await world.end(other)
@@ -635,20 +635,20 @@ def with_member(world: World, **facts: object) -> Any:
 
 FAILED = ServiceState("dfs.service", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
-    advice.CONNECT_DISK: lambda *_: patch.object(machine, "mounts", side_effect=OSError(5, "Input/output error")),
-    advice.FASTER_DISK: lambda *_: patch.object(machine, "sync_seconds", return_value=1.0),
-    advice.INSTALL_APSW: lambda *_: patch("dfs_core.page_sums.MISSING", "apsw is missing"),
+    advice.CONNECT_DISK: lambda *_: patch.object(disk_checks, "mounts", side_effect=OSError(5, "Input/output error")),
+    advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "sync_seconds", return_value=1.0),
+    advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
     advice.NAME_ADDRESS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
     advice.REPLACE_DISK: lambda world, told: patch.dict(world.answers, {GetStatus: replace(told, damaged=1)}),
-    advice.RUN_AS: lambda *_: patch.object(machine, "mounts", side_effect=PermissionError),
+    advice.RUN_AS: lambda *_: patch.object(disk_checks, "mounts", side_effect=PermissionError),
     advice.SEE_FOLDERS: lambda *_: patch(
-        "dfs_core.client.synced.listed.listed", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
+        "dfs_core.client.sync_service.config.listed", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
     ),
     advice.SEE_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[FAILED]),
     advice.SET_CLOCK: lambda world, _: with_member(world, ahead_ms=60_000),
-    advice.STORE_AGAIN: lambda *_: patch.object(queueing, "hopeless", return_value=[queueing.Job("7", ["rm"], "/", 0)]),
+    advice.STORE_AGAIN: lambda *_: patch.object(queue, "hopeless", return_value=[queue.Job("7", ["rm"], "/", 0)]),
 }
 
 
@@ -682,4 +682,4 @@ async def test_a_key_gets_rid_of_its_password(own_world):
     command = advice.REMOVE_PASSWORD(key=locked).split("'")[1]
     typed = [*shlex.split(command), "-passin", "pass:x"]
     await asyncio.to_thread(subprocess.run, typed, cwd=own_world.place, check=True)
-    serving.tls_context(certificate, own_world.place / "NEW.pem")
+    run.tls_context(certificate, own_world.place / "NEW.pem")

@@ -11,8 +11,8 @@ from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.layout import CHOOSES_COPIES
 from dfs_core.replication.workers import resync
-from tests.cluster.collecting import Moments, Sleeping, moments
-from tests.simulation.collecting import ChunkLost, run
+from tests.cluster.gc_scenarios import Moments, Sleeping, moments
+from tests.simulation.gc_simulation import ChunkLost, run
 
 NEW = Random(4).randbytes(2 * CHUNK_BYTES_MIN)
 Play = Callable[[Moments], Awaitable[None]]
@@ -94,7 +94,7 @@ def test_stores_have_the_copies_that_they_waited_for_whatever_else_happens(seed)
     """Equal contents in files that want one copy and in others that want two, while nodes crash and chunks go.
 
     Each takes a second of processor time. The first one fails without asking all full nodes, the second one if the log
-    accepts older answers of holders (`catalog/copies.py`, `waited_for_fewer`).
+    accepts older answers of holders (`catalog/folder_copies.py`, `waited_for_fewer`).
     """
     run(seed, single=3)
 

@@ -11,12 +11,12 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.encoding.commands import Condemn, SetMember, SetPresence, SetSetting
 from dfs_core.errors import InvalidInput, StoreError
 from dfs_core.model.layout import COMES_AND_GOES
-from dfs_core.server.recovery.forced_majority import NEXT_NAME, Plan, force_majority
+from dfs_core.server.recovery.force_quorum import NEXT_NAME, Plan, force_majority
 from tests.simulation.cluster import SimCluster, SimNode
-from tests.simulation.playing import play
+from tests.simulation.scenarios import play
 from tests.simulation.simulation import come_back, placed_vaults, seal_catalog
 
-from .test_healing import all_are, placed_right
+from .test_repair import all_are, placed_right
 
 FILES = {f"file {size}": Random(size).randbytes(size) for size in (0, 1, 4_096, 4_097, 70_000, 300_000, 1_000_000)}
 
@@ -269,7 +269,7 @@ def test_an_interrupted_force_did_nothing_or_is_completed_by_the_next(tmp_path, 
         for place in (second, third, survivor):
             await cluster.kill(place, silently=False)
         with monkeypatch.context() as patch:
-            patch.setattr(f"dfs_core.server.recovery.forced_majority.{'_swap' if decided else 'move_catalog'}", cut)
+            patch.setattr(f"dfs_core.server.recovery.force_quorum.{'_swap' if decided else 'move_catalog'}", cut)
             with pytest.raises(KeyboardInterrupt):
                 forced(cluster, survivor, [second, third])
         assert (survivor.folder / NEXT_NAME).exists()

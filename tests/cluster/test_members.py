@@ -4,9 +4,9 @@ import pytest
 
 from dfs_core.model.ids import NodeId
 from tests.simulation.cluster import SimCluster
-from tests.simulation.playing import play
+from tests.simulation.scenarios import play
 
-from .test_healing import all_are, simulated
+from .test_repair import all_are, simulated
 
 OUT_S = 12.0
 

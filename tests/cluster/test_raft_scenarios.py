@@ -24,9 +24,9 @@ from dfs_core.model.raft_types import (
     VoteAnswer,
 )
 from tests.simulation.cluster import SimCluster
-from tests.simulation.playing import play, store
 from tests.simulation.raft_cluster import RaftCluster, RaftViolation, SimNode, node_id
 from tests.simulation.raft_table import SETTINGS, RaftTable
+from tests.simulation.scenarios import play, store
 
 from .test_raft_ablation import ConfirmsReadsWithoutARound, StaysAwayWhenBeingRemoved, early
 

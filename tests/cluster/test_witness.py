@@ -6,7 +6,7 @@ from dfs_core.errors import NoMajority, OutcomeUnknown
 from tests.simulation.cluster import SimCluster
 
 from .test_disaster import said, says, set_witness
-from .test_guests import DATA, simulated
+from .test_intermittent_nodes import DATA, simulated
 
 
 @pytest.mark.parametrize("damaged", [False, True])

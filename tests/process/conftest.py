@@ -17,7 +17,7 @@ import pytest
 from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli, draw_base_port
-from tests.support.forking import forked_clusters
+from tests.support.fork_server import forked_clusters
 from tests.support.programs import leave_out, left_out
 
 HERE = Path(__file__).parent

@@ -14,7 +14,7 @@ from dfs_core.client import Client, WatchedFolder
 from tests.support.cli import Cli
 from tests.support.shim import shim
 
-from .acts import client_of, eventually
+from .helpers import client_of, eventually
 
 pytestmark = pytest.mark.usefixtures("cluster")
 

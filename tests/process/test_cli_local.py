@@ -9,7 +9,7 @@ from dfs_core.client import Client
 from dfs_core.local import LocalCluster, NodeWish
 from tests.support.cli import Cli, draw_base_port
 
-from .acts import eventually
+from .helpers import eventually
 
 FIELDS = {"name", "node_id", "pid", "state", "listen", "control", "data_dir"}
 

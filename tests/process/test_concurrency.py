@@ -16,7 +16,7 @@ from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from dfs_core.transport.link import connect_local
 
-from .acts import NAMES, client_of, clients_of, content, everywhere, keys_of, pid_of, running
+from .helpers import NAMES, client_of, clients_of, content, everywhere, keys_of, pid_of, running
 
 pytestmark = pytest.mark.xdist_group("concurrency")
 

@@ -16,7 +16,7 @@ from dfs_core.limits import MIB
 from dfs_core.local import LocalCluster
 from dfs_core.model.ids import Address
 
-from .acts import (
+from .helpers import (
     NAMES,
     addresses_of,
     chunk_files,

@@ -11,9 +11,9 @@ from tests.support.programs import place_of
 # As systemd starts a node with `NoNewPrivileges=yes`.
 AS_SERVICE = """
 import asyncio, sys
-from dfs_core.server.upkeep import alert_sending
-alert_sending.TIMEOUT_S = float(sys.argv[2])
-print(asyncio.run(alert_sending.send("mail", sys.argv[1], "text", is_good=True, cluster="home")))
+from dfs_core.server.maintenance import alert_delivery
+alert_delivery.TIMEOUT_S = float(sys.argv[2])
+print(asyncio.run(alert_delivery.send("mail", sys.argv[1], "text", is_good=True, cluster="home")))
 """
 
 

@@ -13,11 +13,11 @@ from boto3.s3.transfer import TransferConfig
 from botocore.exceptions import ClientError
 
 from dfs_core.client import Client, NotEnoughCopies
-from dfs_core.gateway.serving import serve
+from dfs_core.gateway.run import serve
 from dfs_core.limits import MIB
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.founding import init
-from dfs_core.server.joining import join
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import join
 from tests.process.gateways.conftest import Endpoint
 from tests.support.cli import Cli
 

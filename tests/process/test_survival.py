@@ -14,7 +14,18 @@ from dfs_core.local import LocalCluster
 from tests.thrash.nodes import may_read_proc
 from tests.thrash.storm import FILLED, Thrash
 
-from .acts import NAMES, client_of, clients_of, content, copies_are, eventually, everywhere, keys_of, leader_of, pid_of
+from .helpers import (
+    NAMES,
+    client_of,
+    clients_of,
+    content,
+    copies_are,
+    eventually,
+    everywhere,
+    keys_of,
+    leader_of,
+    pid_of,
+)
 
 pytestmark = pytest.mark.xdist_group("survival")
 

@@ -14,11 +14,11 @@ from dfs_core.errors import NotAllowed
 from dfs_core.limits import GIB
 from dfs_core.local import LocalCluster
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.founding import init
-from dfs_core.server.joining import join
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import join
 from tests.world import until
 
-from .acts import eventually
+from .helpers import eventually
 
 NODES = 2
 

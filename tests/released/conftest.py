@@ -8,7 +8,7 @@ import pytest
 from dfs_core.local import LocalCluster
 
 from ..process.conftest import nodes_start_quickly
-from .opened import running, unpacked
+from .archives import running, unpacked
 from .program import program as released
 
 __all__ = ["nodes_start_quickly"]

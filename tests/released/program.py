@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.support.forking import forked
+from tests.support.fork_server import forked
 
 COMMIT = "c49915cb2f4a93cd9a064b662b6861593df71c37"  # version 0.1.0
 SECOND_COMMIT = "5a0fa7bd1faa2222746211b0ead223d229ca1386"  # version 0.2.0

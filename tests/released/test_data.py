@@ -17,13 +17,13 @@ from dfs_core.client import Client
 from dfs_core.local import LocalCluster
 from tests.support.cli import Cli
 
-from ..process.acts import clients_of, eventually, keys_of
 from ..process.gateways.conftest import Endpoint, start_endpoint, stop_endpoint
-from .acting import content
+from ..process.helpers import clients_of, eventually, keys_of
+from .archives import WRITTEN, node_running, unpacked
+from .client_workload import content
 from .make_buckets import BUCKET, LOCKED, RULES, TAGS, UNTIL
 from .make_buckets import KEPT as HELD
 from .make_synced import DOCUMENTS, FILM, IMPORTED_KEY, sync_daemon
-from .opened import WRITTEN, node_running, unpacked
 
 KEPT, PURGED = ("kept/of-0", "kept/of-700", "kept/of-5000"), ("purged/of-5001", "purged/of-70000")  # held.tar.xz
 

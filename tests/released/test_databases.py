@@ -8,19 +8,19 @@ from typing import Any
 import apsw
 import pytest
 
-from dfs_core import page_sums
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.schema import logical_rows, open_catalog, recompute
 from dfs_core.catalog.snapshot import install_snapshot
-from dfs_core.page_sums import has_sums
-from dfs_core.server.adopting import adopt_databases
-from dfs_core.store.state import NodeState
+from dfs_core.db import page_checksums
+from dfs_core.db.page_checksums import has_sums
+from dfs_core.server.db_upgrade import adopt_databases
+from dfs_core.store.node_state import NodeState
 from tests.support.crash_disk import Step, on_disk, power_cuts, recorded_sqlite
 
-from .opened import HERE
+from .archives import HERE
+from .database_workload import use
 from .program import SECOND_COMMIT, extract, program, run
-from .using import use
 
 ENTRIES = 31
 
@@ -92,9 +92,9 @@ def test_a_folder_may_go_back_to_the_last_release_and_forward_again(tmp_path, mo
     folder, entries = unpacked(2, tmp_path), ENTRIES
     for step, older in enumerate((False, True, True, False, False, True)):
         if step == room_until:
-            monkeypatch.setattr(page_sums, "renew", no_room)
+            monkeypatch.setattr(page_checksums, "renew", no_room)
         if older:
-            run("tests.released.using", program(SECOND_COMMIT), str(folder))
+            run("tests.released.database_workload", program(SECOND_COMMIT), str(folder))
         else:
             adopt_databases(folder)
             use(folder)
@@ -103,7 +103,7 @@ def test_a_folder_may_go_back_to_the_last_release_and_forward_again(tmp_path, mo
         adopt_databases(folder)
         check_whole(folder, entries)
         monkeypatch.undo()
-    assert all(has_sums(path) and path not in page_sums.unchecked for path in folder.glob("[cl]*.sqlite"))
+    assert all(has_sums(path) and path not in page_checksums.unchecked for path in folder.glob("[cl]*.sqlite"))
 
 
 def test_a_power_cut_while_a_file_gets_checksums_loses_nothing(tmp_path, monkeypatch):

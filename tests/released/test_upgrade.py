@@ -18,12 +18,12 @@ from dfs_core.local import LocalCluster
 from dfs_core.model.layout import LIMITS_RIGHTS
 from tests.support.cli import Cli, draw_base_port
 
-from ..process.acts import eventually
-from .acting import act
-from .opened import node_running
+from ..process.helpers import eventually
+from .archives import node_running
+from .client_workload import act
 from .program import LAST_COMMIT, run
 from .program import program as released
-from .saved import save, tree
+from .user_files import save, tree
 
 
 def asked(cluster: LocalCluster, question: str) -> set[tuple[Any, ...]]:
@@ -46,7 +46,7 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         """Both clients at once, through these nodes."""
         stage, controls = " ".join(names), [new.node(name).control for name in names]
         await asyncio.gather(
-            asyncio.to_thread(run, "tests.released.acting", program, f"{stage}/old client", *controls),
+            asyncio.to_thread(run, "tests.released.client_workload", program, f"{stage}/old client", *controls),
             act(f"{stage}/new client", *controls),
         )
 

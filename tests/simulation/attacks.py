@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from random import Random
 
-from dfs_core.store.held_index import HELD_NAME, read_roots
+from dfs_core.store.deletion_hold_index import HELD_NAME, read_roots
 from tests.simulation.attacker import Attacker, RandomOrders, had, storm, taken_over
 from tests.simulation.cluster import SimCluster
-from tests.simulation.playing import play
+from tests.simulation.scenarios import play
 from tests.simulation.simulation import placed_vaults, restored, seal_catalog, sheet_of
 from tests.support.memory_folder import memory_folder
 

@@ -10,11 +10,11 @@ from dfs_core.encoding.control_messages import FileStored
 from dfs_core.errors import DfsError, FileChanged, KeyNotFound, NoMajority, NotEnoughCopies, NotFound, Refused
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import VersionId
-from dfs_core.replication.files.retrieving import OpenVersion
-from dfs_core.replication.files.storing import BytesSource, StoreRequest
-from dfs_core.replication.files.storing_together import NewFile, store_together
-from dfs_core.replication.files.versions import FileCopier, KeyRemover
-from dfs_core.server.full import FullParts
+from dfs_core.replication.files.batch_writer import NewFile, store_together
+from dfs_core.replication.files.reader import OpenVersion
+from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
+from dfs_core.replication.files.writer import BytesSource, StoreRequest
+from dfs_core.server.full_node import FullParts
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode
 
 OPEN, DONE, VOID = "open", "done", "void"

@@ -28,17 +28,17 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import LEVEL
 from dfs_core.replication.chunks.budget import Windows
 from dfs_core.replication.log.admission import WITNESS
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import set_up_member
 from dfs_core.server.config import CONFIG_NAME, IDENTITY_NAME, NodeConfig
+from dfs_core.server.db_repair import Repairs, cause_of
 from dfs_core.server.environment import Environment
-from dfs_core.server.founding import init
-from dfs_core.server.joining import set_up_member
-from dfs_core.server.mending import Repairs, cause_of
 from dfs_core.server.node import Node
-from dfs_core.store import thread
+from dfs_core.store import blocking_io
 from dfs_core.store.base import Buffer, ChunkStore, Durability, Usage
-from dfs_core.store.folder import DataFolder
+from dfs_core.store.blocking_io import finish_in_thread
+from dfs_core.store.data_dir import DataFolder
 from dfs_core.store.memory import MemoryChunkStore
-from dfs_core.store.thread import finish_in_thread
 from tests.simulation.loop import OWNER, VirtualLoop
 from tests.simulation.packed_chunks import PackedChunks
 from tests.support.memory_folder import memory_folder
@@ -498,7 +498,7 @@ def _rarely_collecting() -> Iterator[None]:
 
 def _unsteady(random: Random) -> Callable[[], float]:
     """A clock for `thread.Short`. A jump during a call lets threads run the next ones, until another jump."""
-    times = accumulate(2 * thread.WARY_S * (random.random() < 0.005) for _ in count())
+    times = accumulate(2 * blocking_io.WARY_S * (random.random() < 0.005) for _ in count())
     return lambda: next(times)
 
 
@@ -512,7 +512,7 @@ def run_simulated(seed: int, work, *, shuffled: bool = True):
 
     with (
         _rarely_collecting(),
-        patch.object(thread, "measured", _unsteady(Random(f"short {seed}"))),
+        patch.object(blocking_io, "measured", _unsteady(Random(f"short {seed}"))),
         asyncio.Runner(
             loop_factory=lambda: VirtualLoop(
                 chances if shuffled else None, disk_s=lambda: disk.random() ** 4 * 10 * 0.004

@@ -21,7 +21,7 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import CHOOSES_COPIES, COMES_AND_GOES
 from dfs_core.model.member import State
 from tests.simulation.cluster import AWAY_MS, CAPACITY_BYTES, Newcomer, NodeDied, SimCluster, SimNode
-from tests.simulation.older import put_back
+from tests.simulation.rollback import put_back
 
 CALM_WITHIN_S = 60.0
 JOINS_MAX, NODES_MAX = 2, 6

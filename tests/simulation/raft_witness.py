@@ -11,7 +11,7 @@ from random import Random
 from dfs_core.errors import InvalidInput, NotLeader
 from dfs_core.model.raft import Raft
 from dfs_core.model.raft_types import RaftMessage, Ready, Role, SnapshotPlace, SnapshotWanted
-from dfs_core.model.raft_witness import Forgetting, committed_here, shared_place
+from dfs_core.model.raft_witness import WitnessCompaction, committed_here, shared_place
 from tests.simulation.raft_cluster import SETTINGS, Disk, RaftCluster, RaftViolation, SimNode, node_id
 
 WITNESS = node_id(3)
@@ -48,7 +48,7 @@ class WitnessCluster(RaftCluster):
         if node.id == WITNESS and self.without == KEEPS_BYTES and not isinstance(node.disk, TermsOnly):
             node.disk = TermsOnly()
         if node.id == WITNESS:
-            self.forgetting = Forgetting()
+            self.forgetting = WitnessCompaction()
         settings = self._settings
         delay_s = 1.5 * SETTINGS.election_timeout_s_max
         self._settings = replace(settings, election_delay_s=delay_s) if node.id == WITNESS else settings

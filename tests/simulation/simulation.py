@@ -20,9 +20,9 @@ from dfs_core.limits import CHUNK_BYTES_MIN, HANDED_OUT_BYTES, KIB, LOG_KEPT_BYT
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Windows
-from dfs_core.replication.files.retrieving import FileReader
-from dfs_core.server.mending import LOOK_S as LOOK_S_FOR_DAMAGE
-from dfs_core.server.recovery.restoring import check_file, lost_versions, rescue_catalog
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.server.db_repair import LOOK_S as LOOK_S_FOR_DAMAGE
+from dfs_core.server.recovery.restore import check_file, lost_versions, rescue_catalog
 from tests.simulation.clients import ANSWER_WITHIN_S, DONE, OPEN, SIZES, VOID, Attempt, History, SimClient, read_whole
 from tests.simulation.cluster import NodeDied, SimCluster, SimNode, run_seed
 from tests.simulation.faults import BadLuck

@@ -15,7 +15,7 @@ from dfs_core.errors import NoMajority
 from dfs_core.server.api.keys import catch_up_patiently
 from tests.simulation.cluster import NodeDied, SimCluster
 from tests.simulation.loop import OWNER, Deadlock, Livelock, RealWorldRefused, VirtualLoop
-from tests.simulation.playing import play
+from tests.simulation.scenarios import play
 
 CONTENT = Random(1).randbytes(205_000)  # four chunks
 

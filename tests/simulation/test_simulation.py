@@ -16,7 +16,7 @@ from dfs_core.encoding.peer_messages import ShareAddresses
 from tests.simulation import seeds, simulation
 from tests.simulation.clients import DONE, VOID, Attempt, History, SimClient
 from tests.simulation.cluster import SimCluster, SimNode, run_simulated
-from tests.simulation.playing import play
+from tests.simulation.scenarios import play
 from tests.simulation.simulation import LINK_QUEUE_BYTES, SEALED_BYTES, WINDOWS, Bounds, Simulation, simulate
 
 FIRST_SEED = int(os.environ.get("DFS_SIM_SEED", "1"))

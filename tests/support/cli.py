@@ -16,7 +16,7 @@ from pathlib import Path
 
 import dfs_core
 from dfs_core.local.state import is_free
-from tests.support.forking import forked
+from tests.support.fork_server import forked
 
 _SOURCE = Path(dfs_core.__file__).parents[1]
 

@@ -18,9 +18,10 @@ from unittest import mock
 
 import apsw
 
-from dfs_core import page_sums, syncing
+from dfs_core.db import page_checksums
+from dfs_core.disk import fsync
 from dfs_core.store.base import Buffer
-from dfs_core.store.disk import Disk
+from dfs_core.store.durable_io import Disk
 
 
 class Step(NamedTuple):
@@ -278,7 +279,7 @@ class _Recorder:
     """The replaced functions. Files opened through them keep calling them, so they are never freed."""
 
     def __init__(self) -> None:
-        assert not page_sums.MISSING
+        assert not page_checksums.MISSING
         (checking,) = (vfs for vfs in apsw.vfs_details() if vfs["zName"] == "cksmvfs")
         self._vfs = _Vfs.from_address(int(checking["pAppData"]))  # the usual one, on which the other is based
         self._real_open, self._real_delete = self._function(_OPEN, "open"), self._function(_DELETE, "delete")
@@ -377,13 +378,13 @@ def recorded_sqlite(steps: list[Step]) -> Iterator[None]:
     """Inside the block, SQLite's steps on the files it opens, and our own syncs, are added to `steps`."""
     if not _recorders:
         _recorders.append(_Recorder())
-    sync_path = syncing.sync_path
+    sync_path = fsync.sync_path
 
     def synced(path: Path | str) -> None:
         sync_path(path)
         steps.append(Step("sync_folder" if Path(path).is_dir() else "sync", str(path)))
 
-    with mock.patch.object(syncing, "sync_path", synced), _recorders[0].recording(steps):
+    with mock.patch.object(fsync, "sync_path", synced), _recorders[0].recording(steps):
         yield
 
 

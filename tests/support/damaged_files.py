@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from dfs_core import disk_errors
+from dfs_core.disk import errors
 
 UNREADABLE = errno.EUCLEAN if hasattr(errno, "EUCLEAN") else errno.EIO  # "Structure needs cleaning"
 
@@ -66,7 +66,7 @@ def _check(monkeypatch: pytest.MonkeyPatch, calls: tuple[str, ...], check: Calla
 def damage(monkeypatch: pytest.MonkeyPatch, *paths: Path, number: int = UNREADABLE) -> None:
     """From now on, these files can be neither opened nor looked at, renamed, replaced or deleted."""
     damaged = {str(path) for path in paths}
-    monkeypatch.setattr(disk_errors, "passed_over", set())  # folders of earlier tests may have had the same names
+    monkeypatch.setattr(errors, "passed_over", set())  # folders of earlier tests may have had the same names
 
     def check(*named: Any) -> None:
         for path in named:

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from dfs_core.client import KeyDetail, KeyEntry, KeyNotFound, LevelPage, Refused, VersionChanged, VersionPage
-from dfs_core.encoding.upkeep_messages import AccessEntry, LockFound
+from dfs_core.encoding.admin_messages import AccessEntry, LockFound
 
 
 class KeptVersions:

@@ -23,7 +23,7 @@ from dfs_core.transport.exchange import Exchange
 from dfs_core.transport.link import Link
 from dfs_core.transport.listener import Welcome
 from dfs_core.transport.relay import both
-from dfs_core.transport.wire import Wire
+from dfs_core.transport.sockets import Wire
 
 _HIGH_BYTES, _LOW_BYTES = 1024 * 1024, 256 * 1024
 

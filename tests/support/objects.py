@@ -1,8 +1,8 @@
 """A chunk store in object storage, for a node that tests made up."""
 
 from dfs_core.limits import GIB
-from dfs_core.store.object_place import ObjectPlace
-from dfs_core.store.objects import ObjectChunkStore, claim
+from dfs_core.store.object_backend import ObjectChunkStore, claim
+from dfs_core.store.object_url import ObjectPlace
 
 NODE = "ab" * 32
 

@@ -1,7 +1,7 @@
 """`dfs-core` for shell scripts of tests: the script starts a small program, which has this process fork the real one.
 
-A script with fifty commands then takes a third of the processor time (`tests.support.forking`). The small program ends
-as the real one does, and hands its signals on.
+A script with fifty commands then takes a third of the processor time (`tests.support.fork_server`). The small program
+ends as the real one does, and hands its signals on.
 """
 
 import contextlib
@@ -15,7 +15,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.support.forking import forked
+from tests.support.fork_server import forked
 
 _REQUEST_BYTES_MAX = 1 << 17
 _ASKS = f"""

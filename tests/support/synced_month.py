@@ -19,13 +19,13 @@ from unittest.mock import patch
 
 import msgspec
 
-from dfs_core.client.folders import guard, replace, watch
-from dfs_core.client.names import original_name
-from dfs_core.client.synced.listed import listed
-from dfs_core.client.synced.state import FolderState, read_state
-from dfs_core.client.writing import put_new
-from dfs_core.mounts import Mount
-from tests.support.synced import Machine, soon
+from dfs_core.client.filenames import original_name
+from dfs_core.client.folders import delete_guard, safe_replace, watch
+from dfs_core.client.local_writer import put_new
+from dfs_core.client.sync_service.config import listed
+from dfs_core.client.sync_service.state import FolderState, read_state
+from dfs_core.disk.mounts import Mount
+from tests.support.sync_machines import Machine, soon
 from tests.world import World
 
 DAYS = 12
@@ -241,9 +241,9 @@ async def month(world: World, place: Path, seed: int, days: int = DAYS) -> None:
     clock = SimpleNamespace(strftime=lambda text: time.strftime(text, time.gmtime(next(seconds))))
     with (
         soon(),
-        patch.object(guard, "mounts_of", made.mounts_of),
+        patch.object(delete_guard, "mounts_of", made.mounts_of),
         patch.object(watch, "GATHER_S", 0.02),
-        patch.object(replace, "time", clock),
+        patch.object(safe_replace, "time", clock),
     ):
         await made.live(days)
 

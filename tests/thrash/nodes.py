@@ -16,7 +16,7 @@ from dfs_core.limits import GIB, MIB
 from dfs_core.local.state import choose_port
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.cli import Cli, draw_base_port
-from tests.support.forking import forked
+from tests.support.fork_server import forked
 
 _BLOCK_BYTES = 64 * 1024
 _UNKNOWN = ""

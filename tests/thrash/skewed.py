@@ -13,7 +13,7 @@ from random import Random
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.commands import AnyCommand, Commit, Outcome
 from dfs_core.errors import ChunksCondemned
-from dfs_core.replication.files.storing import FileWriter
+from dfs_core.replication.files.writer import FileWriter
 
 ASLEEP = "asleep between the last chunk and the commit"
 CONDEMNED = "a commit counted on chunks that were condemned meanwhile"

@@ -113,7 +113,7 @@ def _quick_dashboards(monkeypatch):
 @pytest_asyncio.fixture
 async def drive():
     """A dashboard of a generated cluster as most tests need it."""
-    from tests.tui.driving import dashboard  # it loads the whole dashboard
+    from tests.tui.app_driver import dashboard  # it loads the whole dashboard
 
     async with dashboard() as found:
         yield found

@@ -8,13 +8,13 @@ from pathlib import Path
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
-from dfs_tui.cluster.values import Direction, LocalNode, ProcessState, TransferState
-from dfs_tui.kit.cells import ASCII, text_of
-from dfs_tui.nodes.drawing import node_cells, node_detail
+from dfs_tui.cluster.types import Direction, LocalNode, ProcessState, TransferState
+from dfs_tui.nodes.render import node_cells, node_detail
 from dfs_tui.nodes.state import node_rows
-from dfs_tui.peers.drawing import link_detail, peer_cells
+from dfs_tui.peers.render import link_detail, peer_cells
 from dfs_tui.peers.state import PeerLink
-from dfs_tui.transfers.drawing import transfer_cells, transfer_lines
+from dfs_tui.transfers.render import transfer_cells, transfer_lines
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import peer_of, replace, status_of, transfer_of
 from tests.tui.worlds import N1, N2, N3, healthy, local, picture_of, report, transfers_of, view_of
 

@@ -15,15 +15,15 @@ from pathlib import Path
 from unittest import mock
 
 from dfs_core.client import KeyDetail
-from dfs_core.client.folders.run import Synced
-from dfs_tui.app import clusters as clusters_module
+from dfs_core.client.folders.sync_run import Synced
+from dfs_tui.app import cluster_switcher as clusters_module
 from dfs_tui.app import dashboard as app_module
 from dfs_tui.cluster import events
-from dfs_tui.cluster.values import Level, LocalNode, NewNode, ProcessState
-from dfs_tui.sides import work
-from dfs_tui.sides.state import Comparison, Like
-from dfs_tui.transfers import opening
-from tests.tui.driving import dashboard, make_tree
+from dfs_tui.cluster.types import Level, LocalNode, NewNode, ProcessState
+from dfs_tui.local_pane import tasks
+from dfs_tui.local_pane.state import Comparison, Like
+from dfs_tui.transfers import open_with
+from tests.tui.app_driver import dashboard, make_tree
 from tests.tui.states import states
 from tests.tui.values import entry_of, replace
 from tests.tui.worlds import WALL_S, peers, report
@@ -151,7 +151,7 @@ async def _beside(size, tree, keep):
         await drive.press("j", "space", "tab")
         await keep("keys-compared", drive)
         steps = [Synced("store", "pics/a b.raw", "", 3000), Synced("remove", "pics/theirs.txt", "", 3000)]
-        with mock.patch.object(work, "preview", mock.AsyncMock(return_value=work.Preview(steps, []))):
+        with mock.patch.object(tasks, "preview", mock.AsyncMock(return_value=tasks.Preview(steps, []))):
             await drive.press("tab", "ctrl+s")
             await _settle(drive, lambda: "to move" in drive.text)
             await keep("dialog-synchronise", drive)
@@ -257,7 +257,7 @@ async def _dialogs(drive, tree, keep):
     await keep("dialog-store-list", drive)
     await drive.press("escape", "escape")
     await _conflicts(drive, tree, keep)
-    with mock.patch.object(opening, "why_not", lambda: ""):  # as if there were a desktop
+    with mock.patch.object(open_with, "why_not", lambda: ""):  # as if there were a desktop
         await drive.app.transfers.open_path(str(tree.parent / "setup.sh"))
     await keep("dialog-open", drive)
     await drive.press("escape")

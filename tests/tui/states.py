@@ -5,9 +5,9 @@ from functools import partial
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.source import Source
-from dfs_tui.cluster.values import Direction, Level, ProcessState, TransferState
-from dfs_tui.keys import VIEW_NAMES
-from tests.tui.driving import dashboard
+from dfs_tui.cluster.types import Direction, Level, ProcessState, TransferState
+from dfs_tui.keymap import VIEW_NAMES
+from tests.tui.app_driver import dashboard
 from tests.tui.values import entry_of, replace, transfer_of
 from tests.tui.worlds import HEALTHY, IDS, WALL_S, local, report
 

@@ -9,9 +9,9 @@ import pytest
 
 from dfs_core import __version__
 from dfs_tui import __main__ as command
-from dfs_tui.cluster.places import LazySource, dial
+from dfs_tui.cluster.connect import LazySource, dial
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.keys import ACTIONS, shown_keys
+from dfs_tui.keymap import ACTIONS, shown_keys
 from tests.tui.worlds import HandClock
 
 

@@ -9,9 +9,9 @@ import pytest
 from dfs_core.client import ConfigError, IfExists
 from dfs_tui.__main__ import clusters_of, options_of
 from dfs_tui.app import state_file
-from dfs_tui.cluster import disk
+from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.transfers.acts import downloads
+from dfs_tui.transfers.actions import downloads
 
 
 @pytest.fixture(autouse=True)
@@ -34,7 +34,7 @@ async def test_without_a_home_folder_a_tilde_is_refused(tmp_path, monkeypatch):
     assert downloads() == f"{tmp_path}/"
     assert state_file.place() is None
     with pytest.raises(SourceError, match="give the whole path"):
-        await disk.target_for("~/x/", "a", IfExists.NUMBER)
+        await local_fs.target_for("~/x/", "a", IfExists.NUMBER)
     with pytest.raises(ConfigError, match="set DFS_HOME"):
         clusters_of(options_of([]))
     assert not list(tmp_path.iterdir())

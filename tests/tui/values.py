@@ -5,7 +5,7 @@ import dataclasses
 import msgspec
 
 from dfs_core import client as api
-from dfs_tui.cluster.values import filled
+from dfs_tui.cluster.types import filled
 from tests.tui.generated.content import entry_of as entry_of
 
 CALLED = {"size_bytes": "bytes", "capacity_bytes": "capacity", "free_bytes": "free", "repair_limit": "repair_bytes_s"}

@@ -7,16 +7,16 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs_core.client import DfsError
-from dfs_tui.app.picture import Picture
+from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster import events
 from dfs_tui.cluster.source import Source, failure
 from dfs_tui.cluster.state import ClusterView, reduce
-from dfs_tui.cluster.values import LocalNode, ProcessState
+from dfs_tui.cluster.types import LocalNode, ProcessState
 from dfs_tui.files.state import KeyIndex
-from dfs_tui.kit.cells import ASCII
 from dfs_tui.logs.state import EventLog
+from dfs_tui.transfers.progress import StoreTally
 from dfs_tui.transfers.state import after
-from dfs_tui.transfers.tallies import StoreTally
+from dfs_tui.widgets.cells import ASCII
 from tests.tui.values import peer_of, status_of
 
 R = TypeVar("R")
@@ -131,7 +131,7 @@ def picture_of(view, keys=None, log=None, *, now=0.0, glyphs=ASCII, samples=(), 
     """What a pane would draw from."""
     known = {"view": view, "keys": keys or index_of(), "log": log or EventLog(), "samples": samples}
     known["transfers"] = transfers or {}
-    return Picture(now=now, wall_s=WALL_S + now, glyphs=glyphs, **known)
+    return ViewModel(now=now, wall_s=WALL_S + now, glyphs=glyphs, **known)
 
 
 @dataclass

@@ -15,7 +15,7 @@ from dfs_core.crypto.secrets import MARKER, ClusterSecrets
 from dfs_core.errors import InvalidInput, SealBroken, StoreError
 from dfs_core.model.chunking import pad
 from dfs_core.model.ids import Address, ClusterId, VersionId
-from dfs_core.store.folder import Marker
+from dfs_core.store.data_dir import Marker
 
 ANNA = Identity.from_seed(b"a" * 32)
 HOME, VERSION = ClusterId(b"h" * 16), VersionId(b"v" * 16)

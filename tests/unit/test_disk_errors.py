@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from dfs_core.disk_errors import our_errors
+from dfs_core.disk.errors import our_errors
 from dfs_core.errors import StoreError, StoreFull
 
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from dfs_core import mounts
-from dfs_core.mounts import Mount, changes_unseen, devices_without_ctime, mounts_of
+from dfs_core.disk import mounts
+from dfs_core.disk.mounts import Mount, changes_unseen, devices_without_ctime, mounts_of
 
 TABLE = rb"""22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 30 22 8:2 / /home rw - ext4 /dev/sda2 rw

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-PREPARED = "import sys; from dfs_core.startup import prepare; prepare(); "
+PREPARED = "import sys; from dfs_core.util.startup import prepare; prepare(); "
 
 
 def run(program, redirections="", *words, **variables):
@@ -80,7 +80,7 @@ def test_output_uses_the_locale_on_a_terminal_and_utf8_in_a_pipe(latin):
 def test_garbage_collection_is_normal_after_importing():
     program = """
 import gc
-from dfs_core.startup import all_imported, importing
+from dfs_core.util.startup import all_imported, importing
 usual = gc.get_threshold()
 all_imported()
 assert gc.get_freeze_count() == 0, "nobody has said before that it was importing"

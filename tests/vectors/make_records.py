@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from dfs_core.crypto.records import RecordWriter
+from dfs_core.crypto.record_layer import RecordWriter
 
 SECRET = bytes(range(32))
 SAID = [b"", b"a", b"a", bytes(range(256))]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.crypto.records import HEADER_BYTES, RecordReader, RecordWriter, length_of
+from dfs_core.crypto.record_layer import HEADER_BYTES, RecordReader, RecordWriter, length_of
 
 VECTORS = json.loads(Path(__file__).with_name("records.json").read_text())
 SECRET = bytes.fromhex(VECTORS["secret"])

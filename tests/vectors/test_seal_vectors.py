@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from dfs_core.crypto.access import secret_access_key
+from dfs_core.crypto.access_keys import secret_access_key
 from dfs_core.crypto.seal import content_token, content_tokens, open_chunk, open_manifest_part, seal, seal_manifest_part
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import SealBroken

@@ -8,20 +8,20 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from dfs_core.client.client import Client
-from dfs_core.client.folders.batches import OF_ONE_FILE, has_content_of, in_flight
-from dfs_core.client.folders.both_sides import BothSides, rejoin
-from dfs_core.client.folders.policy import CHECK, Links
-from dfs_core.client.folders.same import Same, compare, newer_side
+from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.folders.change_detection import Same, compare, newer_side
+from dfs_core.client.folders.command_policy import CHECK, Links
+from dfs_core.client.folders.common import OF_ONE_FILE, has_content_of, in_flight
+from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.scan import Pair
-from dfs_core.client.folders.spelling import find_folder
-from dfs_core.client.names import is_folder_key
+from dfs_core.client.folders.tree_diff import TreeDiff, rejoin
 from dfs_core.client.tree import Found, Problem, Root, Walked
 
 if TYPE_CHECKING:
-    from dfs_core.client.folders.records import Seen
+    from dfs_core.client.folders.state_db import StatCache
 
 
-class Unlike(msgspec.Struct, frozen=True):
+class Mismatch(msgspec.Struct, frozen=True):
     """A file that is not the same in the folder and in the store."""
 
     kind: str  # added (only in the folder), removed (only in the store) or changed
@@ -34,7 +34,7 @@ class CheckWatcher(Protocol):
     """Called in the event loop with the results of `check_folder`; must not block."""
 
     def same(self, found: Found) -> None: ...
-    def unlike(self, difference: Unlike) -> None: ...
+    def unlike(self, difference: Mismatch) -> None: ...
     def failed(self, problem: Problem) -> None: ...
 
 
@@ -44,7 +44,7 @@ async def check_folder(
     watcher: CheckWatcher,
     how: Walked = Walked(),  # noqa: B008 - immutable
     *,
-    seen: Seen | None = None,
+    seen: StatCache | None = None,
 ) -> bool:
     """Read the files below `root` and compare their hashes with those of the stored versions.
 
@@ -63,7 +63,7 @@ async def check_folder(
         known = seen.known(key, found.path, found.facts) if seen is not None and found is not None else None
         return pair, found is not None and entry is not None and compare(found, entry, known) is Same.SURE
 
-    scan = BothSides(client, root, judge, how, links, hashes=True)
+    scan = TreeDiff(client, root, judge, how, links, hashes=True)
 
     async def pairs() -> AsyncIterator[Pair]:
         alone: list[Pair] = []
@@ -81,16 +81,16 @@ async def check_folder(
     async def check(pair: Pair) -> None:
         key, found, entry = pair
         if found is None:
-            watcher.unlike(Unlike("removed", key, ""))
+            watcher.unlike(Mismatch("removed", key, ""))
         elif entry is None:
-            watcher.unlike(Unlike("added", key, found.path))
+            watcher.unlike(Mismatch("added", key, found.path))
         else:
             same = compare(found, entry, reads=CHECK.reads)
             try:
                 if same is not Same.NO and await has_content_of(client, found, entry, seen):
                     watcher.same(found._replace(key=key))
                 else:
-                    watcher.unlike(Unlike("changed", key, found.path, newer_side(found, entry)))
+                    watcher.unlike(Mismatch("changed", key, found.path, newer_side(found, entry)))
             except OF_ONE_FILE as error:
                 watcher.failed(Problem(found.path, error))
 

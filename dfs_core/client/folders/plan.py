@@ -16,26 +16,9 @@ from pathlib import Path
 from typing import NamedTuple, cast
 
 from dfs_core.client.client import Client
-from dfs_core.client.connecting import lasting
-from dfs_core.client.excluding import Excluded, Rules
-from dfs_core.client.folders.answer import Answer
-from dfs_core.client.folders.batches import (
-    OF_ONE_FILE,
-    Confirming,
-    content_in_store,
-    content_of,
-    contents_of_small,
-    each,
-    grouped,
-    in_flight,
-)
-from dfs_core.client.folders.both_sides import BothSides, Outside, is_in, rejoin
-from dfs_core.client.folders.policy import SYNC, Direction, FolderPolicy, Links, Reads
-from dfs_core.client.folders.records import DOUBTED_NS, EXCLUDED_NS, STRANGE_NS, Agreed, Agreement, Seen
-from dfs_core.client.folders.same import Same, compare, has_attributes
-from dfs_core.client.folders.scan import Pair, unreadable_below
-from dfs_core.client.folders.survivors import Survivors
-from dfs_core.client.names import (
+from dfs_core.client.connection import lasting
+from dfs_core.client.excludes import Excluded, Rules
+from dfs_core.client.filenames import (
     CONFLICT_MARK,
     file_name,
     folder_key,
@@ -44,9 +27,26 @@ from dfs_core.client.names import (
     is_folder_key,
     one_spelling,
 )
+from dfs_core.client.folders.change_detection import Same, compare, has_attributes
+from dfs_core.client.folders.command_policy import SYNC, Direction, FolderPolicy, Links, Reads
+from dfs_core.client.folders.common import (
+    OF_ONE_FILE,
+    PageRetry,
+    content_in_store,
+    content_of,
+    contents_of_small,
+    each,
+    grouped,
+    in_flight,
+)
+from dfs_core.client.folders.delete_confirmation import Answer
+from dfs_core.client.folders.scan import Pair, unreadable_below
+from dfs_core.client.folders.state_db import DOUBTED_NS, EXCLUDED_NS, STRANGE_NS, StatCache, SyncBase, SyncBaseEntry
+from dfs_core.client.folders.tree_diff import Outside, TreeDiff, is_in, rejoin
+from dfs_core.client.folders.tree_overlap import Overlap
 from dfs_core.client.tree import Facts, Problem, Root, Walked, needs_entry
+from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.limits import INLINE_BYTES_MAX, LIST_PAGE_MAX
-from dfs_core.mounts import devices_without_ctime
 
 _LISTED_MIN = 100
 
@@ -72,7 +72,7 @@ class Step(NamedTuple):
 
     pair: Pair
     act: Act
-    agreed: Agreed | None = None
+    agreed: SyncBaseEntry | None = None
 
     @property
     def is_folder(self) -> bool:
@@ -86,15 +86,15 @@ class Step(NamedTuple):
             return 0
         return found.facts.st_size if found is not None else entry.size if entry is not None else 0
 
-    def doubted(self) -> Agreed:
+    def doubted(self) -> SyncBaseEntry:
         """What to remember of a file that is gone on one side, until somebody confirms that it was deleted."""
         key, found, entry = self.pair
         if self.agreed is not None:
             return self.agreed if self.agreed.was_doubted else self.agreed._replace(ctime_ns=DOUBTED_NS)
         if entry is not None:
-            return Agreed(entry.version, entry.size, entry.mtime_ns, STRANGE_NS, entry.mode)
+            return SyncBaseEntry(entry.version, entry.size, entry.mtime_ns, STRANGE_NS, entry.mode)
         assert found is not None
-        return Agreed.of(key, 0, found.facts)._replace(ctime_ns=STRANGE_NS)
+        return SyncBaseEntry.of(key, 0, found.facts)._replace(ctime_ns=STRANGE_NS)
 
     @property
     def is_strange(self) -> bool:
@@ -102,13 +102,13 @@ class Step(NamedTuple):
         return self.agreed is None or self.agreed.ctime_ns == STRANGE_NS
 
 
-def decide(pair: Pair, policy: FolderPolicy, agreed: Agreed | None = None, same: Same = Same.SURE) -> Act:
+def decide(pair: Pair, policy: FolderPolicy, agreed: SyncBaseEntry | None = None, same: Same = Same.SURE) -> Act:
     """What to do with a file or key. `agreed`: what is known of it. `same`: whether both sides have one content."""
     key, found, entry = pair
     if found is None or entry is None:
         return _decide_alone(pair, policy, agreed)
     is_both = policy.leads is Direction.BOTH
-    now = Agreed.of(key, 0, found.facts)
+    now = SyncBaseEntry.of(key, 0, found.facts)
     is_current = agreed is not None and agreed.version == entry.version
     if same is not Same.NO and has_attributes(found, entry, agreed):
         is_noted = agreed is not None and is_current and agreed.has_facts(now) and agreed.is_surely(now)
@@ -121,7 +121,7 @@ def decide(pair: Pair, policy: FolderPolicy, agreed: Agreed | None = None, same:
     return Act.RETRIEVE if had_content or is_folder_key(key) else Act.CONFLICT
 
 
-def _decide_alone(pair: Pair, policy: FolderPolicy, agreed: Agreed | None) -> Act:
+def _decide_alone(pair: Pair, policy: FolderPolicy, agreed: SyncBaseEntry | None) -> Act:
     """Only one side has the file."""
     key, found, entry = pair
     had_both = agreed is not None and agreed.shared and (entry is None or agreed.version == entry.version)
@@ -133,7 +133,7 @@ def _decide_alone(pair: Pair, policy: FolderPolicy, agreed: Agreed | None) -> Ac
     if entry is not None:
         return Act.REMOVE if removes else Act.RETRIEVE
     assert found is not None
-    unchanged = agreed is not None and agreed.has_content(Agreed.of(key, 0, found.facts))
+    unchanged = agreed is not None and agreed.has_content(SyncBaseEntry.of(key, 0, found.facts))
     return Act.DELETE if removes and unchanged else Act.STORE
 
 
@@ -171,8 +171,8 @@ class Planner:
         client: Client,
         root: Root,
         options: SyncOptions,
-        agreement: Agreement,
-        seen: Seen,
+        agreement: SyncBase,
+        seen: StatCache,
         failed: Callable[[Problem], None],
     ) -> None:
         """`failed` is called for each file that cannot be compared."""
@@ -182,14 +182,16 @@ class Planner:
         self._failed = failed
         self.compared = Compared(0, False, [])
         self.stored_folders: set[str] = set()  # the entries of folders in the store
-        self.survivors = Survivors()
+        self.survivors = Overlap()
         self.forgotten: list[str] = []  # known keys that are gone on both sides
-        self.settled: dict[str, Agreed] = {}  # files that were stored at an earlier run, although its answer was lost
-        self.excluded: dict[str, Agreed] = {}  # what is known of excluded files, which may go and come unseen
+        self.settled: dict[
+            str, SyncBaseEntry
+        ] = {}  # files that were stored at an earlier run, although its answer was lost
+        self.excluded: dict[str, SyncBaseEntry] = {}  # what is known of excluded files, which may go and come unseen
         self.lost: frozenset[str] = frozenset()  # keys whose content no node can read now
         self._on_disk: dict[str, str] = {}  # stored keys whose names differ on disk, with those that fit there
         self._changed: frozenset[str] | None = None
-        self._confirming = Confirming()
+        self._confirming = PageRetry()
         self.parts: list[str] = []  # the keys that were compared, with everything below them
 
     async def steps(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Step]:
@@ -211,12 +213,12 @@ class Planner:
     async def _steps_below(self, key: str, outside: Outside) -> list[Step]:
         sent = await asyncio.to_thread(self._agreement.sent, key)
         rows = self._agreement.below(key)
-        known: dict[str, Agreed] = {}
+        known: dict[str, SyncBaseEntry] = {}
         same, conflicts = 0, list[str]()
         agreed_only, reads_all = self._policy.agreed_only, self._policy.reads is Reads.ALL
         without_ctime = await asyncio.to_thread(devices_without_ctime, Path(self._root.path))
 
-        def proven(pair: Pair, row: Agreed | None) -> Agreed | None:
+        def proven(pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
             """`row` without a ctime that proves nothing, and with what may have been stored since."""
             if pair.key in sent:
                 before, row = row, sent[pair.key].if_stored(row, pair.entry)
@@ -257,7 +259,7 @@ class Planner:
             return _small(pair)
 
         pairs = [pair async for batch in self._pairs(key, outside, differing) for pair in batch]
-        gone: dict[str, Agreed] = {}
+        gone: dict[str, SyncBaseEntry] = {}
         for name, row in (await asyncio.to_thread(rows.finish)).items():
             if not outside.has(name):
                 gone[name] = row
@@ -276,7 +278,7 @@ class Planner:
         )
         return [step for step in steps if step.act is not Act.NONE]
 
-    def _compare(self, pair: Pair, row: Agreed | None) -> Same:
+    def _compare(self, pair: Pair, row: SyncBaseEntry | None) -> Same:
         _, found, entry = pair
         return Same.NO if found is None or entry is None else compare(found, entry, row, self._policy.reads)
 
@@ -326,7 +328,7 @@ class Planner:
                 return
             root, rules = inside
         links = self._policy.links
-        scan = BothSides(self._client, root, judge, self._how, links, rules=rules, confirming=self._confirming)
+        scan = TreeDiff(self._client, root, judge, self._how, links, rules=rules, confirming=self._confirming)
         async for batch in scan:
             yield batch
         outside.unknown.update(problem.key for problem in scan.problems)

@@ -9,15 +9,15 @@ import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
+from dfs_core.client.atomic_swap import looks_untouched
 from dfs_core.client.client import Client
-from dfs_core.client.exchanging import looks_untouched
-from dfs_core.client.folders.batches import OF_ONE_FILE, each, in_flight
+from dfs_core.client.filenames import file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.folders.common import OF_ONE_FILE, each, in_flight
 from dfs_core.client.folders.plan import Act, Step
-from dfs_core.client.folders.replace import as_now, conflict_name, is_in_history, is_surely
-from dfs_core.client.folders.run import SyncRun
-from dfs_core.client.names import file_name, folder_key, is_folder_key, key_part
+from dfs_core.client.folders.safe_replace import as_now, conflict_name, is_in_history, is_surely
+from dfs_core.client.folders.sync_run import SyncRun
+from dfs_core.client.local_writer import NO_SUCH_NAME, is_untouched, own_partial_name, put_new
 from dfs_core.client.tree import Problem
-from dfs_core.client.writing import NO_SUCH_NAME, is_untouched, own_partial_name, put_new
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionChanged
 from dfs_core.limits import DECISIONS_IN_FLIGHT

@@ -15,13 +15,13 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from dfs_core.client.folders.batches import OF_ONE_FILE, content_in_store, content_of, each, in_flight
+from dfs_core.client.filenames import is_below, key_part
+from dfs_core.client.folders.change_detection import looks_same
+from dfs_core.client.folders.common import OF_ONE_FILE, content_in_store, content_of, each, in_flight
 from dfs_core.client.folders.plan import Act, Step
-from dfs_core.client.folders.run import SyncRun
-from dfs_core.client.folders.same import looks_same
-from dfs_core.client.names import is_below, key_part
+from dfs_core.client.folders.sync_run import SyncRun
+from dfs_core.client.local_writer import SameContent, other_name
 from dfs_core.client.tree import Found
-from dfs_core.client.writing import SameContent, other_name
 from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import InvalidInput
 from dfs_core.limits import DECISIONS_IN_FLIGHT, FILES_IN_FLIGHT

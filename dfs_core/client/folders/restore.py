@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Protocol
 
 from dfs_core.client.client import Client
-from dfs_core.client.folders.batches import OF_ONE_FILE, in_flight, pages
+from dfs_core.client.folders.common import OF_ONE_FILE, in_flight, pages
 from dfs_core.client.tree import Problem
 from dfs_core.encoding.control_messages import FileStored, KeyEntry
 from dfs_core.limits import DECISIONS_IN_FLIGHT

@@ -21,8 +21,11 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 import msgspec
 
 from dfs_core.client.client import Client
-from dfs_core.client.connecting import concerns_all, lasting
-from dfs_core.client.folders.batches import (
+from dfs_core.client.connection import concerns_all, lasting
+from dfs_core.client.destination import IfExists
+from dfs_core.client.download import PlannedLink, Retrieved, found_there, link_text, linked, make_links
+from dfs_core.client.filenames import FOLDER_PART, is_folder_key
+from dfs_core.client.folders.common import (
     GROUPS_IN_FLIGHT,
     OF_ONE_FILE,
     TAKES_GROUPS,
@@ -33,12 +36,8 @@ from dfs_core.client.folders.batches import (
     in_flight,
     release_of,
 )
-from dfs_core.client.folders.spelling import DiskForms, listed
-from dfs_core.client.names import FOLDER_PART, is_folder_key
-from dfs_core.client.place import IfExists
-from dfs_core.client.retrieving import PlannedLink, Retrieved, found_there, link_text, linked, make_links
-from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
-from dfs_core.client.writing import (
+from dfs_core.client.folders.name_mapping import DiskForms, listed
+from dfs_core.client.local_writer import (
     Afterwards,
     Arrived,
     PossibleNames,
@@ -51,6 +50,7 @@ from dfs_core.client.writing import (
     where_supported,
     write_together,
 )
+from dfs_core.client.tree import FOLDER_MODE, Problem, has_files, path_below
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.errors import FileThere, FileUnusable, InvalidInput, KeyNotFound, PeerError
 from dfs_core.model.ids import one_spelling, spellings

@@ -12,8 +12,8 @@ from itertools import islice
 from typing import Generic, NamedTuple, TypeVar
 
 from dfs_core.client.client import Client
-from dfs_core.client.connecting import lasting
-from dfs_core.client.folders.batches import Confirming
+from dfs_core.client.connection import lasting
+from dfs_core.client.folders.common import PageRetry
 from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.limits import LIST_PAGE_MAX
@@ -45,7 +45,7 @@ class FolderScan(Generic[Kept]):
         judge: Callable[[Pair], Kept | None],
         *,
         hashes: bool = False,
-        confirming: Confirming | None = None,
+        confirming: PageRetry | None = None,
     ) -> None:
         """`files`: sorted, with keys that begin with `prefix`. `judge` is called for each pair, in a thread; the lists
         have what it returned, but no None. `hashes`: list them, too.
@@ -54,7 +54,7 @@ class FolderScan(Generic[Kept]):
         """
         self._client, self._prefix, self._judge, self._hashes = client, prefix, judge, hashes
         self._files = files
-        self._confirming = confirming or Confirming()
+        self._confirming = confirming or PageRetry()
         self._ahead: Found | None = None
         self.problems: list[Problem] = []
         self.stale, self.confirmed = False, True

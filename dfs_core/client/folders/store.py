@@ -16,9 +16,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs_core.client.client import Client
-from dfs_core.client.connecting import lasting
-from dfs_core.client.excluding import Excluded
-from dfs_core.client.folders.batches import (
+from dfs_core.client.connection import lasting
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.folders.change_detection import Same, compare, has_attributes
+from dfs_core.client.folders.command_policy import STORE, FolderPolicy, Gone
+from dfs_core.client.folders.common import (
     FIRST_FILES,
     GROUP_FILES,
     GROUPS_IN_FLIGHT,
@@ -34,13 +37,10 @@ from dfs_core.client.folders.batches import (
     in_flight,
     release_of,
 )
-from dfs_core.client.folders.policy import STORE, FolderPolicy, Gone
-from dfs_core.client.folders.same import Same, compare, has_attributes
+from dfs_core.client.folders.name_mapping import NameMapper, in_store, listed
 from dfs_core.client.folders.scan import FolderScan, Pair, unreadable_below
-from dfs_core.client.folders.spelling import Spelling, in_store, listed
-from dfs_core.client.names import is_folder_key
-from dfs_core.client.storing import FileSource, new_store_id, open_found, open_now
 from dfs_core.client.tree import Found, Problem, Root, Walked, mtime_of, needs_entry, walk
+from dfs_core.client.upload import FileSource, new_store_id, open_found, open_now
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, SmallFile
 from dfs_core.errors import (
     DfsError,
@@ -57,7 +57,7 @@ from dfs_core.model.ids import several
 from dfs_core.model.version import stored_mode
 
 if TYPE_CHECKING:
-    from dfs_core.client.folders.records import Seen
+    from dfs_core.client.folders.state_db import StatCache
 
 KEEPS_LINKS = (0, 2)  # the first release whose nodes store the file type
 COLLECTS = (0, 8)  # … whose nodes join stores that wait at the same time and want equally many copies
@@ -120,8 +120,8 @@ async def store_roots(
     how = how._replace(gone=gone.append)
     async with remembering(client, is_needed=any(root.folder for root in named)) as seen:
         for _ in range(ROUNDS_MAX):
-            comparing = Comparing(client, told, seen)
-            storing = Storing(client, told, STORE, min_copies=min_copies, seen=seen, gone=gone.append)
+            comparing = ChangeScanner(client, told, seen)
+            storing = FolderUploader(client, told, STORE, min_copies=min_copies, seen=seen, gone=gone.append)
             await storing.run(comparing.roots(named, how))
             # What is gone may have another name now, which the walk had passed already.
             named = [root for root in named if any(f"{path}/".startswith(f"{root.path.rstrip('/')}/") for path in gone)]
@@ -160,21 +160,21 @@ class _Told:
 
 
 @contextlib.asynccontextmanager
-async def remembering(client: Client, *, is_needed: bool) -> AsyncIterator[Seen | None]:
+async def remembering(client: Client, *, is_needed: bool) -> AsyncIterator[StatCache | None]:
     """The record of stored files. Using it takes longer than storing a small file."""
     if not is_needed:
         yield None
         return
-    from dfs_core.client.folders.records import Seen  # imported here, since other calls need no SQLite
+    from dfs_core.client.folders.state_db import StatCache  # imported here, since other calls need no SQLite
 
-    seen = await asyncio.to_thread(Seen, (await lasting(client.status)).cluster)
+    seen = await asyncio.to_thread(StatCache, (await lasting(client.status)).cluster)
     try:
         yield seen
     finally:
         await asyncio.to_thread(seen.close)
 
 
-class Wanted(NamedTuple):
+class UploadCandidate(NamedTuple):
     """A file, the current version of its key, and whether it is that version: then it is not stored."""
 
     found: Found
@@ -182,20 +182,20 @@ class Wanted(NamedTuple):
     same: Same = Same.NO
 
 
-class Comparing:
+class ChangeScanner:
     """Finds out which files must be stored."""
 
-    def __init__(self, client: Client, watcher: StoreWatcher, seen: Seen | None) -> None:
+    def __init__(self, client: Client, watcher: StoreWatcher, seen: StatCache | None) -> None:
         self._client, self._watcher, self._seen = client, watcher, seen
 
-    async def roots(self, roots: Sequence[Root], how: Walked) -> AsyncIterator[Wanted]:
+    async def roots(self, roots: Sequence[Root], how: Walked) -> AsyncIterator[UploadCandidate]:
         """The files of all roots."""
         left_out: list[str] = []
         how = how._replace(left_out=left_out.append)
         for root in roots:
             if root.folder:
                 there, exists = await in_store(self._client, root, roots)
-                spelling = Spelling(there, partial(listed, self._client)) if exists else None
+                spelling = NameMapper(there, partial(listed, self._client)) if exists else None
                 files = self.beside(f"{there.key}/", walk(there, how), spelling)
             else:
                 files = self.all_of(walk(root, how))
@@ -209,24 +209,24 @@ class Comparing:
                 _tell(self._watcher, "left_out", path)
             left_out.clear()
 
-    async def all_of(self, files: Iterator[Found | Problem]) -> AsyncIterator[Wanted]:
+    async def all_of(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
         """Files that are stored in any case."""
         for item in await asyncio.to_thread(list, files):
             if isinstance(item, Problem):
                 self._watcher.failed(item)
             else:
-                yield Wanted(item, None)
+                yield UploadCandidate(item, None)
 
     async def beside(
-        self, prefix: str, files: Iterator[Found | Problem], spelling: Spelling | None = None
-    ) -> AsyncIterator[Wanted]:
+        self, prefix: str, files: Iterator[Found | Problem], spelling: NameMapper | None = None
+    ) -> AsyncIterator[UploadCandidate]:
         """The files beside the keys that begin with `prefix`."""
         lost = await unreadable_below(self._client, prefix)
 
-        def judge(pair: Pair) -> Wanted | None:
+        def judge(pair: Pair) -> UploadCandidate | None:
             assert pair.found is not None
             if pair.entry is None and spelling is not None and spelling.may_differ(pair.key):
-                return Wanted(pair.found, None)
+                return UploadCandidate(pair.found, None)
             # A key that no leader confirms does not prove that a file is stored.
             return self._compared(pair.found, pair.entry if scan.confirmed else None, lost)
 
@@ -246,19 +246,19 @@ class Comparing:
         for problem in scan.problems:
             self._watcher.failed(problem)
 
-    def _compared(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> Wanted | None:
+    def _compared(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate | None:
         """None: a folder that its files alone restore, or whose entry is right. Blocks."""
         if is_folder_key(found.key):
             is_right = has_attributes(found, entry) if entry is not None else not needs_entry(found)
-            return None if is_right else Wanted(found, entry)
+            return None if is_right else UploadCandidate(found, entry)
         if entry is None or found.key in lost:  # storing it again restores its content
-            return Wanted(found, entry)
+            return UploadCandidate(found, entry)
         known = None if self._seen is None else self._seen.known(found.key, found.path, found.facts)
         same = compare(found, entry, known) if has_attributes(found, entry, known) else Same.NO
-        return Wanted(found, entry, same)
+        return UploadCandidate(found, entry, same)
 
 
-class Storing:
+class FolderUploader:
     """Stores files, several at once, small ones in groups if the node takes these."""
 
     def __init__(
@@ -269,7 +269,7 @@ class Storing:
         *,
         min_copies: int = 0,
         turn: Turn = no_turn,
-        seen: Seen | None = None,
+        seen: StatCache | None = None,
         gone: Callable[[str], None] = lambda path: None,
     ) -> None:
         """`seen`: gets what was stored or read. `gone`: is called with each file that was removed or renamed."""
@@ -280,7 +280,7 @@ class Storing:
         self._waits = False  # whether the node itself waits for its peers
         self._grouped_bytes_max = 0
 
-    async def run(self, files: AsyncIterator[Wanted]) -> None:
+    async def run(self, files: AsyncIterator[UploadCandidate]) -> None:
         """Store the files that differ from their versions, and report each. Raises errors that concern all."""
         release = release_of(await lasting(self._client.node_version))
         self._waits = release >= WAITS_FOR_PEERS
@@ -292,14 +292,14 @@ class Storing:
         else:
             await in_flight(self._different(files), self._store)
 
-    async def _different(self, files: AsyncIterator[Wanted]) -> AsyncIterator[Wanted]:
+    async def _different(self, files: AsyncIterator[UploadCandidate]) -> AsyncIterator[UploadCandidate]:
         async for wanted in files:
             if wanted.same is Same.SURE and wanted.entry is not None:
                 self._pass_over(wanted.found, wanted.entry)
             else:
                 yield wanted
 
-    def _may_group(self, wanted: Wanted) -> bool:
+    def _may_group(self, wanted: UploadCandidate) -> bool:
         """Whether the file can be compared and stored together with others."""
         found, entry, same = wanted
         return (
@@ -316,7 +316,7 @@ class Storing:
         self._watcher.moved(found.facts.st_size)
         self._watcher.unchanged(found, entry)
 
-    async def _store(self, wanted: Wanted) -> None:
+    async def _store(self, wanted: UploadCandidate) -> None:
         """Store one file, unless it turns out to be unchanged."""
         found, entry, same = wanted
         large = found.facts.st_size > LARGE_BYTES
@@ -336,19 +336,19 @@ class Storing:
             else:
                 self._watcher.failed(Problem(found.path, error, found.key))
 
-    async def _store_each(self, group: Sequence[Wanted]) -> None:
+    async def _store_each(self, group: Sequence[UploadCandidate]) -> None:
         """Store files at the same time. The node makes one group of them, and each with the copies that it wants."""
         async with self._groups if len(group) > 1 else contextlib.nullcontext():
             await in_flight(each(group), self._store, GROUP_FILES)
 
-    async def _store_group(self, group: Sequence[Wanted]) -> None:
+    async def _store_group(self, group: Sequence[UploadCandidate]) -> None:
         """Store files together. Those that have grown or were changed meanwhile are stored alone."""
         if len(group) == 1:
             await self._store(group[0])
             return
         async with self._turn(sum(wanted.found.facts.st_size for wanted in group)), self._groups:
             opened = await asyncio.to_thread(_read_whole, [wanted.found for wanted in group], self._grouped_bytes_max)
-            new: list[tuple[Wanted, FileSource]] = []
+            new: list[tuple[UploadCandidate, FileSource]] = []
             for wanted, source in zip(group, opened, strict=True):
                 if source is None:
                     continue
@@ -367,7 +367,9 @@ class Storing:
             if source is None:
                 await self._store(wanted)
 
-    async def _store_together(self, ready: Sequence[tuple[Wanted, FileSource]]) -> Sequence[FileStored | DfsError]:
+    async def _store_together(
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]]
+    ) -> Sequence[FileStored | DfsError]:
         files = [
             SmallFile(
                 wanted.found.key,
@@ -382,7 +384,7 @@ class Storing:
         return await self._client.store_files(files)
 
     async def _tell_stored(
-        self, ready: Sequence[tuple[Wanted, FileSource]], outcomes: Sequence[FileStored | DfsError]
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
     ) -> None:
         await asyncio.to_thread(self._remember_stored, ready, outcomes)
         for (wanted, source), outcome in zip(ready, outcomes, strict=True):
@@ -393,7 +395,7 @@ class Storing:
                 self._watcher.stored(wanted.found, outcome)
 
     def _remember_stored(
-        self, ready: Sequence[tuple[Wanted, FileSource]], outcomes: Sequence[FileStored | DfsError]
+        self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
     ) -> None:
         for (wanted, source), outcome in zip(ready, outcomes, strict=True):
             if isinstance(outcome, FileStored):

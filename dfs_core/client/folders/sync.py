@@ -17,25 +17,25 @@ from pathlib import Path
 from time import monotonic
 
 from dfs_core.client.client import Client
-from dfs_core.client.connecting import lasting
-from dfs_core.client.folders.batches import TAKES_GROUPS, each, release_of
-from dfs_core.client.folders.both_sides import is_in
-from dfs_core.client.folders.guard import Guard, first_removal, unconfirmed
+from dfs_core.client.connection import lasting
+from dfs_core.client.download import Retrieved
+from dfs_core.client.filenames import file_name, folder_key, folders_above, is_below, is_folder_key
+from dfs_core.client.folders.command_policy import Direction
+from dfs_core.client.folders.common import TAKES_GROUPS, each, release_of
+from dfs_core.client.folders.delete_guard import Guard, first_removal, unconfirmed
+from dfs_core.client.folders.name_mapping import find_folder
 from dfs_core.client.folders.plan import Act, Compared, Step, SyncOptions
-from dfs_core.client.folders.policy import Direction
-from dfs_core.client.folders.records import Agreement, Seen
+from dfs_core.client.folders.readonly_dirs import Unlocked
 from dfs_core.client.folders.remove import delete_files, remove_empty, remove_keys
 from dfs_core.client.folders.rename import find_on_disk, rename_keys
-from dfs_core.client.folders.replace import clear_way, make_room
 from dfs_core.client.folders.retrieve import folder_of, retrieve_entries
-from dfs_core.client.folders.run import SyncRun, SyncWatcher
-from dfs_core.client.folders.spelling import find_folder
-from dfs_core.client.folders.store import Storing, Wanted
-from dfs_core.client.folders.unlock import Unlocked
-from dfs_core.client.names import file_name, folder_key, folders_above, is_below, is_folder_key
-from dfs_core.client.retrieving import Retrieved
+from dfs_core.client.folders.safe_replace import clear_way, make_room
+from dfs_core.client.folders.state_db import StatCache, SyncBase
+from dfs_core.client.folders.store import FolderUploader, UploadCandidate
+from dfs_core.client.folders.sync_run import SyncRun, SyncWatcher
+from dfs_core.client.folders.tree_diff import is_in
+from dfs_core.client.local_writer import PossibleNames
 from dfs_core.client.tree import Found, Problem, Root, identity_of, root_of
-from dfs_core.client.writing import PossibleNames
 from dfs_core.encoding.control_messages import FileStored, KeyEntry, NodeStatus
 from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with
@@ -80,8 +80,8 @@ class Synchroniser:
         status = await self._find_key()
         only = await asyncio.to_thread(self._whole, only)
         path, lost = Path(self.root.path), status.versions_lost
-        agreement = await asyncio.to_thread(partial(Agreement, status.cluster, path, self.root.key, lost=lost))
-        seen = await asyncio.to_thread(Seen, status.cluster)
+        agreement = await asyncio.to_thread(partial(SyncBase, status.cluster, path, self.root.key, lost=lost))
+        seen = await asyncio.to_thread(StatCache, status.cluster)
         self.took_s = 0.0
         try:
             for left in reversed(range(1 if self.options.dry_run else ROUNDS_MAX)):
@@ -167,7 +167,7 @@ class Synchroniser:
 class _Round:
     """The steps of one run in their order. It is also the watcher of storing and retrieving."""
 
-    def __init__(self, run: SyncRun, agreement: Agreement, begins: Callable[[Sequence[Step]], None]) -> None:
+    def __init__(self, run: SyncRun, agreement: SyncBase, begins: Callable[[Sequence[Step]], None]) -> None:
         self._run, self._agreement, self._begins = run, agreement, begins
         self._unlocked = Unlocked()
         self._mounts: set[Path] = set()
@@ -296,7 +296,7 @@ class _Round:
             if run.both:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
                 await asyncio.to_thread(self._agreement.send, sent)
-            await Storing(run.client, self, run.options.policy).run(each(Wanted(*one) for one in files))
+            await FolderUploader(run.client, self, run.options.policy).run(each(UploadCandidate(*one) for one in files))
 
     # -- what storing and retrieving report
 

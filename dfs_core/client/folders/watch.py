@@ -16,17 +16,17 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
-from dfs_core.client.excluding import CACHE_NAME, IGNORE_NAME
-from dfs_core.client.folders.both_sides import Outside
-from dfs_core.client.folders.policy import Direction
+from dfs_core.client.excludes import CACHE_NAME, IGNORE_NAME
+from dfs_core.client.filenames import key_part
+from dfs_core.client.folders.command_policy import Direction
 from dfs_core.client.folders.sync import Synchroniser
-from dfs_core.client.names import key_part
+from dfs_core.client.folders.tree_diff import Outside
 from dfs_core.client.tree import Root, Walked, folders_in, is_partial
 from dfs_core.encoding.control_messages import EventsDropped, KeyChanged
 from dfs_core.errors import DfsError, FileUnusable
 
 if TYPE_CHECKING:
-    from dfs_core.client.folder_events import FolderEvents
+    from dfs_core.client.folders.inotify import FolderEvents
     from dfs_core.encoding.message import Message
 
 COMPARE_ALL_S = 3600.0
@@ -191,7 +191,7 @@ async def _watch_folder(sync: Synchroniser, changes: Changes) -> None:
 
 
 async def _watch_on_linux(places: _Places, changes: Changes, noted: Callable[[str, str], None]) -> None:
-    from dfs_core.client.folder_events import FolderEvents  # only --watch needs it
+    from dfs_core.client.folders.inotify import FolderEvents  # only --watch needs it
 
     told: set[str] = set()
 

@@ -15,7 +15,7 @@ from dfs_core.encoding.peer_messages import CheckChunk, ChunkChecked
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, DfsError
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
-from dfs_core.replication.chunks.holders import CHECK_TIMEOUT_S, Chunks
+from dfs_core.replication.chunks.manager import CHECK_TIMEOUT_S, ChunkManager
 from dfs_core.replication.log.members import MemberList
 from dfs_core.store.base import ChunkStore
 from dfs_core.transport.mesh import Mesh
@@ -61,7 +61,7 @@ class Verifier:
         *,
         node: NodeId,
         store: ChunkStore,
-        chunks: Chunks,
+        chunks: ChunkManager,
         peers: Mesh,
         members: MemberList,
         damaged_here: Callable[[Address, str], Awaitable[None]],

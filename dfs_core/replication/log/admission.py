@@ -21,9 +21,9 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import COMES_AND_GOES
 from dfs_core.model.member import Member, Role, check_right, check_role
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.levels import Levels
+from dfs_core.replication.log.feature_level import Levels
 from dfs_core.replication.log.members import members_in, record_of
-from dfs_core.store.state import NodeState
+from dfs_core.store.node_state import NodeState
 
 _log = logging.getLogger(__name__)
 

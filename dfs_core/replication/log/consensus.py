@@ -20,8 +20,8 @@ from random import Random
 from typing import Protocol, TypeVar
 
 from dfs_core.advice import AWAIT_LEADER, FORCE, FORCE_NOW, FREE_DISK, START, advised, it
+from dfs_core.catalog.apply_context import Applied
 from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.step import Applied
 from dfs_core.clock import Clock
 from dfs_core.encoding.commands import (
     AnyCommand,
@@ -71,14 +71,14 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.model.raft_witness import committed_here, shared_place
 from dfs_core.model.round_trips import FAR_S
-from dfs_core.replication.log.confirming import Confirming
-from dfs_core.replication.log.outgoing import Outgoing
-from dfs_core.replication.log.passing import Passing, Seals
+from dfs_core.replication.log.forwarding import EntryForwarder, Seals
+from dfs_core.replication.log.outbox import RaftOutbox
 from dfs_core.replication.log.proposals import FURTHER_SUBMITTERS, Proposals
-from dfs_core.replication.log.starts import waits_for
-from dfs_core.store.thread import Short
-from dfs_core.together import Together
+from dfs_core.replication.log.read_index import ReadConfirmer
+from dfs_core.replication.log.start_counter import waits_for
+from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.mesh import Mesh
+from dfs_core.util.batcher import Batcher
 
 
 def without_removed(commands: Sequence[bytes], now: Configuration) -> Configuration | None:
@@ -165,7 +165,7 @@ class Consensus:
         self._seals = seals
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
         self._clock, self._on_applied, self._snapshots, self._refused = clock, applied, snapshots, refused
-        self._passing = Passing(node, peers, seals, lambda: self.durable_index)
+        self._passing = EntryForwarder(node, peers, seals, lambda: self.durable_index)
         loaded = log.load(applied=applier.applied_index)
         self._raft = Raft(
             node.digest,
@@ -181,13 +181,13 @@ class Consensus:
         self._wake, self._written, self._apply_wake = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._to_write: deque[Ready] = deque()
         self._to_apply: deque[Ready] = deque()
-        self._short = Short()
+        self._short = InlineRunner()
         self._saves = False  # the writer works
         self._installs = 0  # the last Ready that waits for a snapshot to be installed; 0: none does
         self._handed = 0  # the number of the last Ready that the applier got
         self._timer: asyncio.TimerHandle | None = None
-        self._outgoing = Outgoing(self._send_now)
-        self._confirms = Confirming(self._raft, peers, clock)
+        self._outgoing = RaftOutbox(self._send_now)
+        self._confirms = ReadConfirmer(self._raft, peers, clock)
         self._progress = asyncio.Condition()
         self._proposals = Proposals(self, peers, clock)
         self._reads: dict[int, asyncio.Future[int]] = {}
@@ -463,7 +463,7 @@ class Consensus:
 
     def _confirm_anew(self) -> None:
         """Reads that come from now on do not wait for what the last leader was asked."""
-        self._confirming: Together[None, int] = Together(self._confirm, at_once=CONFIRMED_AT_ONCE)
+        self._confirming: Batcher[None, int] = Batcher(self._confirm, at_once=CONFIRMED_AT_ONCE)
 
     async def _confirm(self, reads: Sequence[None]) -> Sequence[int]:
         """The index that all these reads must see, from the leader. NotLeader, PeerError: there is none."""

@@ -10,7 +10,7 @@ from contextlib import suppress
 from math import inf
 from typing import Protocol
 
-from dfs_core.catalog.step import Applied
+from dfs_core.catalog.apply_context import Applied
 from dfs_core.clock import Clock, awake
 from dfs_core.encoding.commands import AnyCommand, Outcome, encode_command
 from dfs_core.encoding.peer_messages import Propose, Proposed
@@ -23,7 +23,7 @@ from dfs_core.limits import (
     PROPOSALS_PENDING_MAX,
 )
 from dfs_core.model.ids import NodeId
-from dfs_core.replication.log.passing import QUEUE_LOOK_S, QUEUED_BYTES
+from dfs_core.replication.log.forwarding import QUEUE_LOOK_S, QUEUED_BYTES
 from dfs_core.transport.mesh import Mesh
 
 _log = logging.getLogger(__name__)

@@ -23,14 +23,14 @@ from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.snapshot import check_snapshot, snapshot_place, write_snapshot
 from dfs_core.clock import Clock
-from dfs_core.database import sync_folder
-from dfs_core.disk_errors import our_errors
+from dfs_core.db.connection import sync_folder
+from dfs_core.disk.errors import our_errors
+from dfs_core.disk.fsync import sync_file
 from dfs_core.encoding.peer_messages import FetchSnapshot, SnapshotPage
 from dfs_core.errors import DfsError, InvalidInput, RemoteProtocolError, StoreError, StoreFull
 from dfs_core.limits import MIB, SNAPSHOT_PAGE_BYTES
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import SnapshotPlace, SnapshotWanted
-from dfs_core.syncing import sync_file
 from dfs_core.transport.mesh import Mesh
 
 KEPT_S = 600.0  # after the last request

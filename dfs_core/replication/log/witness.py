@@ -3,7 +3,7 @@
 A witness acknowledges an entry only when it has all of its sealed bytes on disk, and forgets only what every full voter
 has. So whatever was acknowledged by one full node and the witness can still be given to the other full node, even if
 the first one never returns. Its log is that of any voter, but it has no catalog, and the data of its entries is sealed
-(`Sealing`). If there is no room for more entries, it takes none, but still votes.
+(`EntrySealer`). If there is no room for more entries, it takes none, but still votes.
 
 It leads only to bring a full node up to date, and hands over at once. Other nodes can usually win an election before it
 tries (`RaftSettings.election_delay_s`).
@@ -23,8 +23,8 @@ from random import Random
 import msgspec
 
 from dfs_core.advice import LET_ANOTHER_VOTE, START, advised
+from dfs_core.catalog.apply_context import Applied
 from dfs_core.catalog.log import LogStore
-from dfs_core.catalog.step import Applied
 from dfs_core.crypto.seal import open_log_entry, seal_log_entry
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.encoding.peer_messages import AskLogPlace, LogPlace, MembersKnown, PassEntries
@@ -41,11 +41,11 @@ from dfs_core.model.raft_types import (
     SnapshotPlace,
     SnapshotWanted,
 )
-from dfs_core.model.raft_witness import Forgetting
+from dfs_core.model.raft_witness import WitnessCompaction
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.replication.log.starts import Starts, waits_for
-from dfs_core.store.state import NodeState
+from dfs_core.replication.log.start_counter import StartCounter, waits_for
+from dfs_core.store.node_state import NodeState
 
 LOG_NAME = "witness.sqlite"
 DOCUMENT = "witness"  # the generation of its log
@@ -82,7 +82,7 @@ def has_voted(folder: Path, state: NodeState) -> bool:
     return state.get(DOCUMENT) is not None or (folder / LOG_NAME).exists()
 
 
-class Sealing:
+class EntrySealer:
     """On a full node: entries leave for a witness sealed, and are opened when they come back from one."""
 
     def __init__(
@@ -149,7 +149,7 @@ class Witness:
         context: NodeContext,
         folder: Path,
         state: NodeState,
-        starts: Starts,
+        starts: StartCounter,
         *,
         random: Random,
         settings: RaftSettings,
@@ -174,7 +174,7 @@ class Witness:
             self.log.close()
             raise
         self._disk_is_full = False
-        self._forgetting = Forgetting()
+        self._forgetting = WitnessCompaction()
         self._moved = asyncio.Event()  # to another generation of the log
         self._wanted: SnapshotWanted | None = None
         self._asked_at = -TRIM_S
@@ -262,7 +262,7 @@ class Witness:
         self._state.put(DOCUMENT, generation)
 
     def _seat(self) -> Consensus:
-        self._catalog, self._forgetting = _NoCatalog(self.log.first_index - 1), Forgetting()
+        self._catalog, self._forgetting = _NoCatalog(self.log.first_index - 1), WitnessCompaction()
         return Consensus(
             node=self._node,
             log=self.log,

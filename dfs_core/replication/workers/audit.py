@@ -30,21 +30,21 @@ from dfs_core.errors import DfsError, NotLeader
 from dfs_core.limits import OWE_CHUNKS_MAX, UNSYNCED_S
 from dfs_core.model.health import (
     NOTHING_WANTED,
+    ExpectedCopies,
     Finding,
     RepairAdvice,
     Totals,
-    Wanted,
     audit_bucket,
     expected_copies,
     reachable_only_on,
 )
 from dfs_core.model.ids import BUCKET_COUNT, Address, NodeId, bucket_bounds, bucket_of
 from dfs_core.model.layout import Layout
-from dfs_core.model.rate import Rate
 from dfs_core.replication.chunks.inventory import Reports
 from dfs_core.replication.log.context import FullContext, NodeContext
-from dfs_core.replication.workers.worker import Figures
-from dfs_core.words import escaped
+from dfs_core.replication.workers.worker import WorkerStats
+from dfs_core.util.format import escaped
+from dfs_core.util.rate import Rate
 
 AGAIN_S = 8.0  # until a notice is repeated; doubled each time
 
@@ -228,7 +228,7 @@ class Audit:
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
         self._spares, self._spared = spares, spares()
-        self.figures = Figures()
+        self.figures = WorkerStats()
         self._term = 0  # the term of the results below; 0: none
         self._forget()
 
@@ -381,12 +381,12 @@ class Audit:
                 again_s = RETRY_S if each.concerned & untold else max(PULL_S, self._notices.again_s(each))
                 self._mark(bucket, now + again_s)
 
-    def _gather(self, due: Sequence[int], layout: Layout) -> tuple[list[int], dict[int, Wanted]]:
+    def _gather(self, due: Sequence[int], layout: Layout) -> tuple[list[int], dict[int, ExpectedCopies]]:
         """The next buckets, and the wanted chunks of those that are not empty: at most STEP_CHUNKS references, or one
         bucket with more.
         """
         looked: list[int] = []
-        gathered: dict[int, Wanted] = {}
+        gathered: dict[int, ExpectedCopies] = {}
         room = STEP_CHUNKS
         for run in islice(_runs(due), STEP_RUNS):
             rows = self._catalog.referenced(bucket_bounds(run[0])[0], bucket_bounds(run[-1])[1], room + 1)
@@ -404,7 +404,7 @@ class Audit:
             gathered = self._wanted(self._catalog.referenced(*bucket_bounds(due[0]), -1), layout)
         return looked, gathered
 
-    def _wanted(self, rows: Sequence[tuple[bytes, int]], layout: Layout) -> dict[int, Wanted]:
+    def _wanted(self, rows: Sequence[tuple[bytes, int]], layout: Layout) -> dict[int, ExpectedCopies]:
         """The wanted chunks in each bucket of these references."""
         copies = self._catalog.chunk_copies(rows[0][0], rows[-1][0]) if rows and self._notices.chooses_copies() else {}
         by_bucket: dict[int, list[tuple[bytes, int]]] = {}
@@ -413,7 +413,7 @@ class Audit:
         return {bucket: expected_copies(rows, layout, copies) for bucket, rows in by_bucket.items()}
 
     async def _lists(
-        self, looked: list[int], wanted: dict[int, Wanted]
+        self, looked: list[int], wanted: dict[int, ExpectedCopies]
     ) -> tuple[dict[int, dict[NodeId, dict[bytes, int]]], dict[int, float]]:
         """The chunks behind different sums, by bucket and node; and buckets to check later, with the time."""
         now = self._clock.now()
@@ -445,7 +445,7 @@ class Audit:
         return held, later
 
     def _held_as_before(
-        self, differing: Mapping[int, Sequence[NodeId]], wanted: Mapping[int, Wanted]
+        self, differing: Mapping[int, Sequence[NodeId]], wanted: Mapping[int, ExpectedCopies]
     ) -> dict[int, dict[NodeId, dict[bytes, int]]]:
         """The chunks of those nodes whose sums are still as when the bucket was complete, with an earlier layout.
 
@@ -470,7 +470,7 @@ class Audit:
             return self._counting
         return [node for node in self._counting if self._reports.knows(node, bucket)]
 
-    def _differs(self, node: NodeId, bucket: int, wanted: Wanted) -> bool:
+    def _differs(self, node: NodeId, bucket: int, wanted: ExpectedCopies) -> bool:
         report = self._reports.of(node)
         return report is not None and report.sum_of(bucket) != wanted.sum_of(node)
 

@@ -40,11 +40,11 @@ from dfs_core.limits import CHUNK_BYTES_MAX, KIB, PAGE_CHUNKS_MAX, SNAPSHOT_CHUN
 from dfs_core.model.health import SealedCatalog
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId, split_addresses
 from dfs_core.model.manifest import ChunkRef, Page, decode_page
-from dfs_core.replication.chunks.renewing import renew
-from dfs_core.replication.files.storing import FileWriter, StoreRequest, Upload
+from dfs_core.replication.chunks.copy_recount import renew
+from dfs_core.replication.files.writer import FileWriter, StoreRequest, Upload
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.pointers import PointerBook
-from dfs_core.replication.workers.worker import Figures
+from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.workers.worker import WorkerStats
 
 GROUP = 8
 
@@ -381,7 +381,7 @@ class SnapshotUpkeep:
         self._first_seen_at: float | None = None  # when the first file was seen, without any snapshot
         self._taken_ms: dict[int, int] = {}  # when each was created, by this node's clock
         self.sealed = SealedCatalog()  # at the last check
-        self.figures = Figures()
+        self.figures = WorkerStats()
 
     async def step(self) -> bool:
         """Sign missing pointers, create a snapshot if one is due, and release an old one. True: something was done."""

@@ -45,14 +45,14 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Bandwidth, Budget
-from dfs_core.replication.chunks.holders import ASK_TIMEOUT_S, CHUNKS_TOGETHER, SEND_TIMEOUT_S, Chunks
-from dfs_core.replication.chunks.relied import LEAVE_S, ask_all
+from dfs_core.replication.chunks.manager import ASK_TIMEOUT_S, CHUNKS_TOGETHER, SEND_TIMEOUT_S, ChunkManager
+from dfs_core.replication.chunks.pins import LEAVE_S, ask_all
 from dfs_core.replication.chunks.verify import AddressLocks
 from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
-from dfs_core.replication.workers.worker import Figures
+from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
-from dfs_core.store.state import COPIES_UNKNOWN, Item, ResyncQueue
+from dfs_core.store.node_state import COPIES_UNKNOWN, Item, ResyncQueue
 
 _log = logging.getLogger(__name__)
 
@@ -62,7 +62,7 @@ ARRIVED_MAX = 65_536  # items that are not on disk yet; the audit finds the othe
 LOOK_S = 0.5  # between checks of a queue in which everything waits
 
 
-class Owed:
+class PendingCopies:
     """The queue of missing copies, and items that are not in it yet.
 
     Stores and reads add items without waiting; they are written to disk a moment later. The leader's audit is answered
@@ -218,7 +218,7 @@ class Mover:
         context: NodeContext,
         *,
         store: ChunkStore,
-        chunks: Chunks,
+        chunks: ChunkManager,
         bandwidth: Bandwidth,
         restored: Callable[[Address, int], None],
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]],
@@ -418,9 +418,9 @@ class Resync:
 
     name = "resync"
 
-    def __init__(self, *, owed: Owed, mover: Mover, members: MemberList) -> None:
+    def __init__(self, *, owed: PendingCopies, mover: Mover, members: MemberList) -> None:
         self._owed, self._mover, self._members = owed, mover, members
-        self.figures = Figures()
+        self.figures = WorkerStats()
         self._wake = owed.listen()
 
     def _copies(self) -> tuple[int, int]:
@@ -448,7 +448,7 @@ class Resync:
         self.figures.detail = self._mover.pace_in_words()
 
 
-async def work_off(items: list[Item], owed: Owed, mover: Mover, figures: Figures) -> None:
+async def work_off(items: list[Item], owed: PendingCopies, mover: Mover, figures: WorkerStats) -> None:
     """Settle those of these items together that can be, and the next few others. Failed ones stay in the queue.
 
     StoreError, StoreFull: some results could not be written, so these items are repeated.
@@ -546,7 +546,7 @@ class Surplus:
 
     **Folders with numbers of their own.** A report may be older than a larger number, and a store with a larger number
     may have counted this copy. So right before the deletion, all full nodes are asked whether the chunk still needs no
-    more copies, and whether one of their stores counts on them (`chunks/relied.py`). If one objects, the report is
+    more copies, and whether one of their stores counts on them (`chunks/pins.py`). If one objects, the report is
     forgotten: the audit knows better soon. A node that has not answered for an hour is not waited for.
     """
 
@@ -559,7 +559,7 @@ class Surplus:
         newest: Callable[[], int],
         owe: Callable[[Address, NodeId, int], None],
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]],
-        chunks: Chunks,
+        chunks: ChunkManager,
     ) -> None:
         """`newest()`: the newest known verdict (`Fence.newest`). `owe` is called for each holder without its copy, with
         the number of copies.
@@ -726,7 +726,7 @@ class Rebalance(Resync):
 
     name = "rebalance"
 
-    def __init__(self, *, owed: Owed, mover: Mover, surplus: Surplus, members: MemberList) -> None:
+    def __init__(self, *, owed: PendingCopies, mover: Mover, surplus: Surplus, members: MemberList) -> None:
         super().__init__(owed=owed, mover=mover, members=members)
         self._surplus = surplus
 

@@ -11,9 +11,9 @@ node runs, including pauses; a late tour raises an alarm. `start_now` begins a t
 Damaged copies are moved to quarantine at once and replaced, but never deleted, since one may be the last copy. A chunk
 that cannot be read for another reason, such as its permissions, is reported and passed over if others can be read. Each
 finished bucket is compared with the inventory, so that the audit notices files that other programs deleted. At the end
-of a tour, a vault also reads what it holds, which nobody can replace (`store/hold.py`). Then the store's counters are
-corrected, all databases of the node are read, and the catalog's rows are compared with their digest; a node with a
-damaged one starts again and makes it anew.
+of a tour, a vault also reads what it holds, which nobody can replace (`store/deletion_hold.py`). Then the store's
+counters are corrected, all databases of the node are read, and the catalog's rows are compared with their digest; a
+node with a damaged one starts again and makes it anew.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from itertools import accumulate
 
 import msgspec
 
-from dfs_core.encoding.upkeep_messages import ScrubStatus
+from dfs_core.encoding.admin_messages import ScrubStatus
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.limits import MIB
 from dfs_core.model.ids import BUCKET_COUNT, EMPTY, Address, BucketSum
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.replication.workers.worker import Figures
+from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.store.base import ChunkStore, intact
-from dfs_core.store.state import NodeState
+from dfs_core.store.node_state import NodeState
 
 _log = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ _END = b"\xff" * 32
 CATALOG_DAMAGED = "the catalog of this node is damaged ({}); the node starts again and makes it anew"
 
 
-class Tour(msgspec.Struct):
+class ScrubPass(msgspec.Struct):
     """The stored state of a tour."""
 
     after: bytes = b""
@@ -85,8 +85,8 @@ class Scrub:
         self._clock, self._events = context.clock, context.events
         self._store, self._state, self._period_ms = store, state, period_ms
         self._damaged_here, self._passed = damaged_here, passed
-        self.figures = Figures()
-        self._tour: Tour | None = None
+        self.figures = WorkerStats()
+        self._tour: ScrubPass | None = None
         self._since = self._saved_at = context.clock.now()
         self._bucket, self._met = 0, EMPTY  # the current bucket, and its content so far
         self._total = 0
@@ -104,7 +104,7 @@ class Scrub:
     async def start_now(self) -> ScrubStatus:
         """Start a new tour that is not spread over time."""
         tour = await self._loaded()
-        self._begin(Tour(hurried=True, tours=tour.tours, missing=tour.missing))
+        self._begin(ScrubPass(hurried=True, tours=tour.tours, missing=tour.missing))
         await self._save()
         self._wake.set()
         return await self.status()
@@ -169,10 +169,10 @@ class Scrub:
         self._show(self._tour or tour)
         return bool(page) or packed
 
-    def _is_due(self, tour: Tour, position: bytes) -> bool:
+    def _is_due(self, tour: ScrubPass, position: bytes) -> bool:
         return tour.hurried or _share(position) <= self._elapsed_s(tour) / self._period_s
 
-    async def _check_packed(self, tour: Tour) -> bool:
+    async def _check_packed(self, tour: ScrubPass) -> bool:
         """Check the next chunks that share files. False: there are no more."""
         page = await self._store.list_packed(tour.packed_after, LISTED)
         ends = accumulate(size_bytes for _, _, size_bytes in page)
@@ -189,7 +189,7 @@ class Scrub:
         tour.packed_after = page[-1][0] if page else _END
         return bool(page)
 
-    async def _check_held(self, tour: Tour) -> bool:
+    async def _check_held(self, tour: ScrubPass) -> bool:
         """Check the next chunks that a vault holds. False: there are no more."""
         page = await self._store.list_held(tour.held_after, PAGE)
         for address in page:
@@ -211,7 +211,7 @@ class Scrub:
             async with asyncio.timeout(LOOK_S):
                 await self._wake.wait()
 
-    async def _check(self, tour: Tour, address: Address, size_bytes: int) -> None:
+    async def _check(self, tour: ScrubPass, address: Address, size_bytes: int) -> None:
         try:
             await self._store.get(address)
         except ChunkNotFound:
@@ -239,7 +239,7 @@ class Scrub:
             pass
         self._events.record("error", f"scrub: {error}")
 
-    def _count(self, tour: Tour, size_bytes: int) -> None:
+    def _count(self, tour: ScrubPass, size_bytes: int) -> None:
         tour.checked += 1
         self.figures.done += 1
         self.figures.done_bytes += size_bytes
@@ -257,7 +257,7 @@ class Scrub:
             self._passed(self._bucket, self._met, bucket)
             self._bucket, self._met = bucket, EMPTY
 
-    async def _end(self, tour: Tour) -> None:
+    async def _end(self, tour: ScrubPass) -> None:
         """Correct the counters, report the result, and start the next tour."""
         await self._look_at_databases()
         before = (await self._store.usage()).chunks
@@ -269,7 +269,7 @@ class Scrub:
             self._events.record("error", f"scrub: {missing:,} chunk files are gone; what is missing is fetched again")
         level = "warning" if tour.damaged or missing else "info"
         self._events.record(level, f"scrub: {tour.checked:,} chunks are checked, {tour.damaged:,} were damaged")
-        ended = Tour(tours=tour.tours + 1, missing=missing, last_checked=tour.checked, last_damaged=tour.damaged)
+        ended = ScrubPass(tours=tour.tours + 1, missing=missing, last_checked=tour.checked, last_damaged=tour.damaged)
         self._begin(ended)
         await self._save()
 
@@ -285,15 +285,15 @@ class Scrub:
 
     # -- position
 
-    async def _loaded(self) -> Tour:
+    async def _loaded(self) -> ScrubPass:
         if self._tour is None:
             kept = await asyncio.to_thread(self._state.get, TOUR_NAME)
             if self._tour is None:
-                self._tour = Tour() if kept is None else msgspec.msgpack.decode(kept, type=Tour)
+                self._tour = ScrubPass() if kept is None else msgspec.msgpack.decode(kept, type=ScrubPass)
                 self._begin(self._tour)
         return self._tour
 
-    def _begin(self, tour: Tour) -> None:
+    def _begin(self, tour: ScrubPass) -> None:
         self._tour, self._since = tour, self._clock.now()
         self._replaced.clear()
         after = Address(tour.after) if tour.after else None
@@ -310,13 +310,13 @@ class Scrub:
     def _period_s(self) -> float:
         return self._period_ms() / 1000
 
-    def _elapsed_s(self, tour: Tour) -> float:
+    def _elapsed_s(self, tour: ScrubPass) -> float:
         return tour.elapsed_s + self._clock.now() - self._since
 
-    def _is_late(self, tour: Tour) -> bool:
+    def _is_late(self, tour: ScrubPass) -> bool:
         return self._elapsed_s(tour) > LATE * self._period_s
 
-    def _show(self, tour: Tour) -> None:
+    def _show(self, tour: ScrubPass) -> None:
         share = _share(tour.after)
         self.figures.waiting = max(0, self._total - tour.checked) if tour.hurried else 0
         self.figures.detail = f"{share:.0%} of {'a tour at once' if tour.hurried else 'this tour'}"

@@ -20,11 +20,11 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from dfs_core.clock import Clock
-from dfs_core.encoding.upkeep_messages import WorkerReported, WorkerStatus
+from dfs_core.encoding.admin_messages import WorkerReported, WorkerStatus
 from dfs_core.errors import DfsError, InvalidInput, NotFound
-from dfs_core.model.rate import Rate
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.store.state import NodeState
+from dfs_core.store.node_state import NodeState
+from dfs_core.util.rate import Rate
 
 _log = logging.getLogger(__name__)
 
@@ -68,7 +68,7 @@ class Hours(NamedTuple):
 
 
 @dataclass(slots=True)
-class Figures:
+class WorkerStats:
     """The figures of a worker. Only the worker changes them."""
 
     waiting: int = 0  # known work items
@@ -87,7 +87,7 @@ class Worker(Protocol):
         ...
 
     @property
-    def figures(self) -> Figures:
+    def figures(self) -> WorkerStats:
         """Always the same object, up to date after each step."""
         ...
 
@@ -249,7 +249,7 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     hours: str = "any"
 
 
-class Crew:
+class WorkerPool:
     """All workers of a node. `add` them, then call `run`. Pauses and paces are stored, so they survive restarts."""
 
     def __init__(self, context: NodeContext, state: NodeState) -> None:

@@ -33,7 +33,7 @@ from dfs_core.encoding.control_messages import (
     Transfer,
     TransferReported,
 )
-from dfs_core.encoding.finding_messages import FilesFound, FindFiles, FoundFile
+from dfs_core.encoding.lookup_messages import FilesFound, FindFiles, FoundFile
 from dfs_core.encoding.message import Done
 from dfs_core.errors import (
     Cancelled,
@@ -60,22 +60,22 @@ from dfs_core.model.chunking import check_range
 from dfs_core.model.ids import NodeId, VersionId, check_key
 from dfs_core.model.layout import SERVES_OBJECTS
 from dfs_core.model.manifest import Attributes, attributes_of
-from dfs_core.model.rate import Rate
 from dfs_core.model.version import stored_mode
 from dfs_core.replication.chunks.budget import Buffers
 from dfs_core.replication.events import EventBus
-from dfs_core.replication.files.retrieving import FileReader, OpenVersion
-from dfs_core.replication.files.retrieving_together import Whole, read_together, retrieved_together
-from dfs_core.replication.files.storing import ByteSource, Confirm, FileWriter, StoreRequest
-from dfs_core.replication.files.storing_together import Collector, NewFile, store_together
+from dfs_core.replication.files.batch_reader import Whole, read_together, retrieved_together
+from dfs_core.replication.files.batch_writer import NewFile, UploadBatcher, store_together
+from dfs_core.replication.files.reader import FileReader, OpenVersion
+from dfs_core.replication.files.writer import ByteSource, Confirm, FileWriter, StoreRequest
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.levels import Levels
+from dfs_core.replication.log.feature_level import Levels
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.keys import KeyFacts, Lookup
-from dfs_core.server.api.locking import Locking
-from dfs_core.server.api.promises import Promises
+from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.server.api.reservations import SpaceReservations
 from dfs_core.transport.exchange import Exchange
-from dfs_core.transport.lending import PLACE_BYTES, TOKEN_BYTES, LentFile, LentFiles
+from dfs_core.transport.fd_passing import PLACE_BYTES, TOKEN_BYTES, PassedFile, PassedFiles
+from dfs_core.util.rate import Rate
 
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 
@@ -147,7 +147,7 @@ class Transfers:
 
     def __init__(self, clock: Clock, events: EventBus) -> None:
         self.clock, self._events = clock, events
-        self.lent = LentFiles()  # files that clients have lent and no transfer uses yet
+        self.lent = PassedFiles()  # files that clients have lent and no transfer uses yet
         self._active: dict[str, RunningTransfer] = {}
         self._ended: deque[RunningTransfer] = deque(maxlen=ENDED_KEPT)
 
@@ -211,7 +211,7 @@ TOLD_BYTES = 4 * MIB  # between two progress messages to the client
 class LentSource:
     """The first `size` bytes of a file that the client has lent, as the source of a store."""
 
-    def __init__(self, file: LentFile, size: int, exchange: Exchange) -> None:
+    def __init__(self, file: PassedFile, size: int, exchange: Exchange) -> None:
         self._file, self._size, self._exchange = file, size, exchange
         self._done = self._told = 0
 
@@ -238,7 +238,7 @@ class LentSource:
 class LentTarget:
     """A lent file that a retrieve writes to, instead of sending the bytes on the link."""
 
-    def __init__(self, file: LentFile, at: int, exchange: Exchange) -> None:
+    def __init__(self, file: PassedFile, at: int, exchange: Exchange) -> None:
         self._file, self._exchange = file, exchange
         self._at = self._told = at
 
@@ -260,7 +260,7 @@ class LentTarget:
         self._file.close()
 
 
-async def target_of(exchange: Exchange, lent: LentFiles) -> LentTarget | None:
+async def target_of(exchange: Exchange, lent: PassedFiles) -> LentTarget | None:
     """The lent file that the client names as the target of a retrieve. None: the client reads the bytes from its
     stream.
     """
@@ -402,14 +402,14 @@ class FilesApi(RetrievingApi):
         transfers: Transfers,
         moved: Callable[[int, int], None],
         levels: Levels,
-        promises: Promises,
-        locking: Locking,
+        promises: SpaceReservations,
+        locking: ObjectLockApi,
     ) -> None:
         """`moved(stored, retrieved)` counts bytes."""
         super().__init__(reader=reader, lookup=lookup, facts=facts, transfers=transfers, moved=moved)
         self._promises, self._locking = promises, locking
         self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
-        self._collector, self._buffers = Collector(writer), Buffers()
+        self._collector, self._buffers = UploadBatcher(writer), Buffers()
         self._described: dict[bytes, Attributes] = {}  # of stores under way, by their ids
 
     @answers(StoreFile)

@@ -14,6 +14,14 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from dfs_core.catalog.query import CatalogReader
+from dfs_core.encoding.admin_messages import (
+    ChangesListed,
+    FoldersSummed,
+    FolderTotal,
+    KeyChange,
+    ListChanges,
+    SumFolders,
+)
 from dfs_core.encoding.control_messages import (
     ChunkHolders,
     CopyKey,
@@ -30,14 +38,6 @@ from dfs_core.encoding.control_messages import (
     RemoveKeys,
     StatKey,
     VersionPage,
-)
-from dfs_core.encoding.upkeep_messages import (
-    ChangesListed,
-    FoldersSummed,
-    FolderTotal,
-    KeyChange,
-    ListChanges,
-    SumFolders,
 )
 from dfs_core.errors import DfsError, IntegrityError, InvalidInput, KeyNotFound, VersionNotFound
 from dfs_core.limits import COMMIT_TIMEOUT_S, KEY_BYTES_MAX, LARGE_HEAD_BYTES_MAX, LIST_PAGE_MAX, MESSAGE_BYTES_MAX
@@ -56,12 +56,12 @@ from dfs_core.model.ids import (
 from dfs_core.model.manifest import Head
 from dfs_core.model.placement import holders
 from dfs_core.model.version import Version
-from dfs_core.replication.files.retrieving import FileReader, OpenVersion
-from dfs_core.replication.files.versions import FileCopier, KeyRemover
+from dfs_core.replication.files.reader import FileReader, OpenVersion
+from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
 from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.members import MemberList
 from dfs_core.server.api.dispatch import answers
-from dfs_core.store.thread import Short
+from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 
 COUNTED_CHUNKS_MAX = 20_000  # per listing; with more, copies are shown as unknown (-1), so that listings stay fast
@@ -311,7 +311,7 @@ class KeyListings:
 
     def __init__(self, *, log: Progress, catalog: CatalogReader, lookup: Lookup, facts: KeyFacts) -> None:
         self._log, self._catalog, self._lookup, self._facts = log, catalog, lookup, facts
-        self._short = Short()
+        self._short = InlineRunner()
         self._opened: Opened = {}
 
     @answers(ListKeys)

@@ -15,8 +15,8 @@ from dataclasses import dataclass
 from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from dfs_core.encoding.admin_messages import WorkerStatus
 from dfs_core.encoding.control_messages import NodeStatus
-from dfs_core.encoding.upkeep_messages import WorkerStatus
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.model.health import STATES
 

@@ -10,7 +10,7 @@ from dfs_core.encoding.commands import SetSetting
 from dfs_core.encoding.control_messages import ChangeSetting, GetSettings, SettingEntry, SettingsListed
 from dfs_core.encoding.peer_messages import NodeReport
 from dfs_core.errors import InvalidInput
-from dfs_core.replication.files.storing import FileWriter
+from dfs_core.replication.files.writer import FileWriter
 from dfs_core.replication.log.context import FullContext
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange

@@ -15,6 +15,7 @@ import msgspec
 from dfs_core import __version__
 from dfs_core.advice import ALLOW, advised
 from dfs_core.catalog.query import Counts
+from dfs_core.encoding.admin_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
 from dfs_core.encoding.control_messages import (
     CancelTransfer,
     GetStatus,
@@ -34,7 +35,6 @@ from dfs_core.encoding.control_messages import (
 from dfs_core.encoding.message import Message
 from dfs_core.encoding.peer_messages import CatalogDigest, Met, NodeReport, OperatorSeen, Silence
 from dfs_core.encoding.space_messages import HeldHere, Room
-from dfs_core.encoding.upkeep_messages import AllowPeer, BanPeer, DisconnectPeer, HealthFound
 from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX
 from dfs_core.model.ids import ClusterId, NodeId
@@ -46,10 +46,10 @@ from dfs_core.replication.log.context import FullContext, NodeContext
 from dfs_core.replication.log.members import MemberList
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.files import Transfers
-from dfs_core.server.api.names import NameBook
+from dfs_core.server.api.node_names import NameBook
 from dfs_core.server.api.settings import AgreedSettings
+from dfs_core.server.cluster_space import room_in
 from dfs_core.server.config import NodeConfig
-from dfs_core.server.space import room_in
 from dfs_core.store.base import ChunkStore, Usage
 from dfs_core.transport.exchange import Exchange
 

@@ -23,10 +23,10 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import COPIES_DEFAULT, DOWN_AFTER_S, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import NodeContext
-from dfs_core.server.api.names import NAMES_NAME, NameBook
+from dfs_core.server.api.node_names import NAMES_NAME, NameBook
 from dfs_core.server.config import MEMBERS_NAME
 from dfs_core.server.members.addresses import AddressBook
-from dfs_core.store.state import NodeState
+from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
 

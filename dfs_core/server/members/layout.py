@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 
-from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
-from dfs_core.encoding.message import CLIENTS
-from dfs_core.encoding.upkeep_messages import (
+from dfs_core.encoding.admin_messages import (
     ChangeLayout,
     GetLayout,
     LayoutFound,
@@ -17,17 +15,19 @@ from dfs_core.encoding.upkeep_messages import (
     NodeBytes,
     PreviewLayout,
 )
+from dfs_core.encoding.commands import AnyCommand, SetMember, SetPresence
+from dfs_core.encoding.message import CLIENTS
 from dfs_core.errors import DfsError, InvalidInput, Refused, StaleLayout
 from dfs_core.limits import AWAY_S_MAX
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import COMES_AND_GOES, Layout
+from dfs_core.model.layout_preview import SAMPLE_CHUNKS, MemberEdit, Preview, changed, preview
 from dfs_core.model.member import Member, check_state
-from dfs_core.model.preview import SAMPLE_CHUNKS, MemberEdit, Preview, changed, preview
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.levels import Levels
+from dfs_core.replication.log.feature_level import Levels
 from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.status import NodeFacts
-from dfs_core.server.space import room_in, whole_spaces
+from dfs_core.server.cluster_space import room_in, whole_spaces
 from dfs_core.transport.exchange import Exchange
 
 HeldBy = Callable[[NodeId], int]

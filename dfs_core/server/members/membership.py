@@ -6,18 +6,18 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from dfs_core.advice import ADD, DRAIN, FORGET_LOST, LOOK_AGAIN, START, advised
+from dfs_core.encoding.admin_messages import ItemsListed
 from dfs_core.encoding.control_messages import Invite, Invited, RemoveMember
 from dfs_core.encoding.peer_messages import AskLogPlace
-from dfs_core.encoding.upkeep_messages import ItemsListed
 from dfs_core.errors import InvalidInput, NotAllowed, NotLeader, PeerError, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import COMES_AND_GOES, LIMITS_RIGHTS
 from dfs_core.model.member import Member, split_host_port
 from dfs_core.replication.log.admission import WITNESS, Admission
 from dfs_core.replication.log.context import FullContext
-from dfs_core.replication.log.levels import Levels
+from dfs_core.replication.log.feature_level import Levels
 from dfs_core.server.api.dispatch import answers
-from dfs_core.server.api.names import NameBook
+from dfs_core.server.api.node_names import NameBook
 from dfs_core.server.api.status import NodeFacts
 from dfs_core.server.members.addresses import own_addresses
 from dfs_core.transport.exchange import Exchange

@@ -20,7 +20,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.member import RIGHTS
 from dfs_core.replication.log.members import MemberList
 from dfs_core.server.api.status import NodeFacts
-from dfs_core.store.state import NodeState
+from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 DOCUMENT = "operators"

@@ -18,8 +18,8 @@ from dfs_core.catalog.query import SecretEpochFacts
 from dfs_core.crypto.secrets import ClusterSecrets
 from dfs_core.errors import InvalidInput, Refused, StoreError
 from dfs_core.server.config import SECRETS_NAME
-from dfs_core.store.folder import SecretKind
-from dfs_core.words import shell_word
+from dfs_core.store.data_dir import SecretKind
+from dfs_core.util.format import shell_word
 
 _EPOCH_PREFIX = "epoch-"
 

@@ -11,7 +11,7 @@ from functools import partial
 from dfs_core.client import Client
 from tests.support.cli import Cli, draw_base_port
 
-from ..acts import eventually, paused
+from ..helpers import eventually, paused
 from .conftest import Endpoint, create_access, got, start_endpoint, stop_endpoint
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from dfs_tui.cluster.values import ProcessState
-from tests.tui.driving import Drive, dashboard
+from dfs_tui.cluster.types import ProcessState
+from tests.tui.app_driver import Drive, dashboard
 
 RUNNING = ProcessState.RUNNING
 

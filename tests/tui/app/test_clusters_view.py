@@ -3,7 +3,7 @@
 from dfs_tui.app.clusters_view import cluster_cells
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import KnownCluster, reduce
-from dfs_tui.kit.cells import ASCII, text_of
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace
 from tests.tui.worlds import IDS, healthy, report
 

@@ -2,10 +2,10 @@
 
 import json
 
-from dfs_tui.app.prompt import PromptDialog
-from dfs_tui.kit.confirm import ConfirmDialog
-from dfs_tui.transfers.retrieving import RetrieveDialog
-from tests.tui.driving import Drive, dashboard, make_tree
+from dfs_tui.app.command_prompt import PromptDialog
+from dfs_tui.transfers.retrieve_dialog import RetrieveDialog
+from dfs_tui.widgets.confirm_dialogs import ConfirmDialog
+from tests.tui.app_driver import Drive, dashboard, make_tree
 
 
 async def test_a_command_that_names_a_node_or_a_key_asks_the_same_question(drive):

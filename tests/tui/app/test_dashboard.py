@@ -7,16 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 import dfs_tui.app.dashboard as app_module
-from dfs_tui.app.bridge import Bridge
-from dfs_tui.app.command_line import NODE_ACTIONS
+from dfs_tui.app.command_parser import NODE_ACTIONS
 from dfs_tui.app.dashboard import QUIET_S, DfsApp
+from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import LinkLost, LinkOpened
-from dfs_tui.keys import ACTIONS, VIEWS
-from dfs_tui.kit import format as fmt
-from dfs_tui.kit.cells import ASCII, UNICODE
-from dfs_tui.kit.table import VirtualTable
-from tests.tui.driving import NEVER_S, PATIENCE_S, Drive, dashboard, screen_lines
+from dfs_tui.keymap import ACTIONS, VIEWS
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import ASCII, UNICODE
+from dfs_tui.widgets.table import VirtualTable
+from tests.tui.app_driver import NEVER_S, PATIENCE_S, Drive, dashboard, screen_lines
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock

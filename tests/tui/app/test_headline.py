@@ -15,16 +15,16 @@ from dfs_tui.app.headline import (
     idle_text,
     status_lines,
 )
-from dfs_tui.app.picture import Sample
+from dfs_tui.app.view_model import Sample
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import Noted
 from dfs_tui.cluster.state import ClusterView, Connection, reduce
-from dfs_tui.cluster.values import Level, LocalNode, ProcessState
-from dfs_tui.files.drawing import keys_empty
+from dfs_tui.cluster.types import Level, LocalNode, ProcessState
+from dfs_tui.files.render import keys_empty
 from dfs_tui.files.state import KeyIndex
-from dfs_tui.kit import filter as filters
-from dfs_tui.kit.cells import text_of
-from dfs_tui.nodes.drawing import nodes_empty
+from dfs_tui.nodes.render import nodes_empty
+from dfs_tui.widgets import filter as filters
+from dfs_tui.widgets.cells import text_of
 from tests.tui.values import entry_of, replace
 from tests.tui.worlds import IDS, WALL_S, healthy, index_of, local, picture_of, report, view_of
 

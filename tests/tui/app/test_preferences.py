@@ -10,14 +10,14 @@ from textual.color import Color
 from textual.drivers.headless_driver import HeadlessDriver
 
 from dfs_tui.app import state_file
-from dfs_tui.app.bridge import Bridge
 from dfs_tui.app.dashboard import DfsApp
+from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.app.preferences import THEME_ROUND, THEMES
-from dfs_tui.app.saved_settings import SavedSettings, written
+from dfs_tui.app.saved_state import SavedSettings, written
 from dfs_tui.files.state import Order
-from dfs_tui.kit.cells import UNICODE
-from dfs_tui.transfers import practice
-from tests.tui.driving import dashboard
+from dfs_tui.transfers import sample_files
+from dfs_tui.widgets.cells import UNICODE
+from tests.tui.app_driver import dashboard
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedSource
 from tests.tui.worlds import HandClock
@@ -140,7 +140,7 @@ def test_each_state_has_its_own_colour_which_is_readable_on_both_backgrounds(the
 
 
 async def test_practice_pictures_that_cannot_be_written_end_nothing(tmp_path, monkeypatch):
-    monkeypatch.setattr(practice, "make_pictures", mock.Mock(side_effect=OSError(28, "No space left on device")))
+    monkeypatch.setattr(sample_files, "make_pictures", mock.Mock(side_effect=OSError(28, "No space left on device")))
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
         await drive.sees("First minute 1/6")
         await drive.press("s", "enter")
@@ -148,7 +148,7 @@ async def test_practice_pictures_that_cannot_be_written_end_nothing(tmp_path, mo
 
 
 async def test_practice_pictures_are_no_changes_of_the_user(tmp_path, monkeypatch):
-    monkeypatch.setattr(practice, "PICTURES", 2)
+    monkeypatch.setattr(sample_files, "PICTURES", 2)
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
         await drive.press("s", "enter")
         await drive.sees("practice/evening-01.ppm and 1 more")

@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.local.sheet import sheet_of
+from dfs_core.local.recovery_sheet import sheet_of
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import SourceEvent
-from dfs_tui.cluster.read_only import QUESTIONS, ReadOnlySource
+from dfs_tui.cluster.read_only_source import QUESTIONS, ReadOnlySource
 from dfs_tui.cluster.recording import KINDS, Recorder, ReplaySource, is_recording, read
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.cluster.values import Direction, Level, NewNode, TransferState
-from dfs_tui.transfers.plan import ToStore
+from dfs_tui.cluster.types import Direction, Level, NewNode, TransferState
+from dfs_tui.transfers.upload_plan import ToStore
+from tests.tui.app_driver import dashboard
 from tests.tui.cluster.watched import hearing
-from tests.tui.driving import dashboard
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedClient, GeneratedSource
 from tests.tui.values import entry_of, replace, transfer_of, worker_of

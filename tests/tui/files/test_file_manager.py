@@ -3,13 +3,13 @@
 import pytest
 import pytest_asyncio
 
-from dfs_core.client.names import FOLDER_PART
+from dfs_core.client.filenames import FOLDER_PART
 from dfs_core.encoding.control_messages import TransferReported
-from dfs_tui.app.bridge import Bridge
+from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.files.state import KeyIndex, Past
-from dfs_tui.keys import VIEWS
-from dfs_tui.kit.table import VirtualTable
-from tests.tui.driving import Drive, dashboard
+from dfs_tui.keymap import VIEWS
+from dfs_tui.widgets.table import VirtualTable
+from tests.tui.app_driver import Drive, dashboard
 from tests.tui.worlds import HandClock, RealSource
 from tests.world import World
 

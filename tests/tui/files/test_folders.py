@@ -8,8 +8,8 @@ from dfs_tui.cluster.events import KeyRemoved, KeyStored
 from dfs_tui.files.copies import WantedCopies
 from dfs_tui.files.folders import FOLDER_SORTS, PARENT, FolderList, folder_cells, folder_detail
 from dfs_tui.files.state import KeyIndex, Order
-from dfs_tui.kit import filter as filters
-from dfs_tui.kit.cells import ASCII, text_of
+from dfs_tui.widgets import filter as filters
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import entry_of
 from tests.tui.worlds import WALL_S, index_of
 

@@ -7,15 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs_core.client import KeyDetail, KeyEntry
-from dfs_tui.app.picture import Picture
+from dfs_tui.app.view_model import ViewModel
 from dfs_tui.cluster.events import KeyEvent, KeyRemoved, KeysListed, KeysRestarted, KeyStored
 from dfs_tui.files import state
-from dfs_tui.files.drawing import chunk_map, key_cells, key_detail
-from dfs_tui.files.look import Looked
+from dfs_tui.files.preview import FilePreview
+from dfs_tui.files.render import chunk_map, key_cells, key_detail
 from dfs_tui.files.state import COLUMNS, KeyIndex, KeyLocations, Order
-from dfs_tui.kit import filter as filters
-from dfs_tui.kit.cells import ASCII, cell, text_of
-from dfs_tui.kit.filter import parse
+from dfs_tui.widgets import filter as filters
+from dfs_tui.widgets.cells import ASCII, cell, text_of
+from dfs_tui.widgets.filter import parse
 from tests.tui.values import entry_of, facts_of, matches, replace, version_of
 from tests.tui.worlds import N1, N2, N3, WALL_S, healthy, index_of, picture_of
 
@@ -203,7 +203,7 @@ FACTS = facts_of(
 
 
 def said(facts: KeyDetail | str | None, entry: KeyEntry = ENTRY) -> str:
-    picture: Picture = replace(picture_of(healthy()), facts=facts)
+    picture: ViewModel = replace(picture_of(healthy()), facts=facts)
     return "\n".join(text_of(line) for line in key_detail(entry, picture, 48, 30))
 
 
@@ -253,7 +253,7 @@ def test_a_file_stored_in_the_catalog_lacks_no_copies():
 
 
 def test_the_content_takes_half_of_a_low_detail_and_all_that_is_left_of_a_high_one():
-    looked = Looked("40 lines", [cell(f"line {number}") for number in range(40)])
+    looked = FilePreview("40 lines", [cell(f"line {number}") for number in range(40)])
     picture = replace(picture_of(healthy()), facts=FACTS, looked=looked)
 
     def shown(height: int) -> list[str]:

@@ -8,10 +8,10 @@ import asyncio
 import pytest
 
 from dfs_core.client import PeerUnreachable
-from dfs_tui.app.bridge import Bridge
+from dfs_tui.app.event_bridge import Bridge
 from dfs_tui.cluster.events import ActivityAdvanced
 from dfs_tui.cluster.source import SourceError
-from dfs_tui.files import work
+from dfs_tui.files import tasks
 from tests.tui.generated import cluster as demo_cluster
 from tests.tui.generated.cluster import GeneratedCluster
 from tests.tui.generated.source import GeneratedClient, GeneratedSource
@@ -374,7 +374,7 @@ async def test_a_folder_that_was_moved_in_part_says_so(bridge, source, monkeypat
 
 
 async def test_many_keys_are_removed_and_restored_in_groups_also_if_one_fails(bridge, source, monkeypatch):
-    monkeypatch.setattr(work, "REMOVED_AT_ONCE", 100)
+    monkeypatch.setattr(tasks, "REMOVED_AT_ONCE", 100)
     keys = [f"many/{number}" for number in range(250)]
     put(source, **dict.fromkeys(keys, 1))
     progress, remove = [], GeneratedClient.remove

@@ -3,7 +3,7 @@
 import pytest
 
 from dfs_tui.files.versions import Comparison, compare, comparison_lines
-from dfs_tui.kit.cells import text_of
+from dfs_tui.widgets.cells import text_of
 from tests.tui.values import version_of
 
 OLD = version_of(3, 10, 1000.0, digest="aa" * 32)

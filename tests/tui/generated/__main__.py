@@ -3,7 +3,7 @@
 import sys
 
 from dfs_tui.__main__ import main
-from dfs_tui.cluster import places
+from dfs_tui.cluster import connect
 
 from .cluster import GeneratedCluster
 from .source import GeneratedSource
@@ -14,5 +14,5 @@ def generated(clock):
 
 
 if __name__ == "__main__":
-    places.demo = generated
+    connect.demo = generated
     sys.exit(main(["--demo", *sys.argv[1:]]))

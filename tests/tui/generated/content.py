@@ -10,7 +10,7 @@ from msgspec.structs import replace as changed
 
 from dfs_core.client import KeyEntry, Load, NodeStatus, PeerStatus, Repair, WorkerStatus
 from dfs_tui.cluster.events import NodeReported
-from dfs_tui.cluster.values import Direction, ProcessState, filled
+from dfs_tui.cluster.types import Direction, ProcessState, filled
 
 COPIES = 3
 CAPACITY_BYTES = 250 << 30

@@ -14,13 +14,13 @@ from types import SimpleNamespace
 from msgspec.structs import replace as changed
 
 from dfs_core import client as api
-from dfs_core.local.sheet import sheet_of
-from dfs_tui.cluster import disk
+from dfs_core.local.recovery_sheet import sheet_of
+from dfs_tui.cluster import local_fs
 from dfs_tui.cluster.events import DrainsReported, KeysListed, KeysRestarted, LinkLost, LinkOpened, Noted, SourceOpened
 from dfs_tui.cluster.source import Source, SourceError, failure
-from dfs_tui.cluster.values import Direction, DrainReport, Level, ProcessState, filled
+from dfs_tui.cluster.types import Direction, DrainReport, Level, ProcessState, filled
 from dfs_tui.files.copies import WantedCopies
-from dfs_tui.transfers.tallies import FolderTally, StoreTally
+from dfs_tui.transfers.progress import FolderTally, StoreTally
 from tests.tui.generated.cluster import TOO_FEW, content, held, preview, proposal
 from tests.tui.generated.content import CHUNK_BYTES, COPIES, GATEWAY
 
@@ -256,7 +256,7 @@ class GeneratedClient:
         await self._source.transfer(begin)
         written = "" if if_exists is api.IfExists.SKIP and Path(path).exists() else path
         if if_exists is api.IfExists.NUMBER:
-            written = await disk.write_file(path, content(key, found.version))
+            written = await local_fs.write_file(path, content(key, found.version))
         elif written:
             await asyncio.to_thread(Path(path).write_text, content(key, found.version))
         return api.Retrieved(found, Path(written or path), found.size, 0, False, skipped=not written)

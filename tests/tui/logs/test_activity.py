@@ -3,8 +3,7 @@
 import pytest
 
 from dfs_tui.cluster.events import ActivityBegun, ActivityEnded
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit.cells import ASCII, text_of
+from dfs_tui.cluster.types import Level
 from dfs_tui.logs.activity import (
     ENTRIES_MAX,
     Activity,
@@ -16,6 +15,7 @@ from dfs_tui.logs.activity import (
     repeating_command,
 )
 from dfs_tui.logs.state import LogLine
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.worlds import WALL_S
 
 

@@ -8,10 +8,10 @@ from hypothesis import strategies as st
 from rich.cells import cell_len
 
 from dfs_tui.cluster.events import Noted
-from dfs_tui.cluster.values import Level
-from dfs_tui.kit.cells import ASCII, text_of
-from dfs_tui.logs.drawing import TIMES, LogLook, LogRows, fold, line_of, time_text
+from dfs_tui.cluster.types import Level
+from dfs_tui.logs.render import TIMES, LogLook, LogRows, fold, line_of, time_text
 from dfs_tui.logs.state import LINES_MAX, EventLog
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.worlds import WALL_S
 
 

@@ -5,16 +5,16 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from dfs_core.client.operator import IDENTITY_PATH
+from dfs_core.client.operator_connection import IDENTITY_PATH
 from dfs_core.crypto.identity import Identity
 from dfs_core.encoding.frame import Kind, encode_frame
 from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
 from dfs_core.transport.hello import Hello, encode_hello
 from dfs_core.transport.tls import server_context
-from dfs_tui.cluster import places
+from dfs_tui.cluster import connect
+from dfs_tui.cluster.connect import attached, connected
 from dfs_tui.cluster.events import LinkLost
-from dfs_tui.cluster.places import attached, connected
 from tests.tui.cluster.watched import hearing
 from tests.tui.worlds import HandClock
 
@@ -75,7 +75,7 @@ async def refusal(source, clock, reason):
 )
 async def test_an_incompatible_node_is_explained(tmp_path, monkeypatch, behave, reason):
     if behave is _silent:
-        monkeypatch.setattr(places, "DIAL_S", 0.3)
+        monkeypatch.setattr(connect, "DIAL_S", 0.3)
     clock = HandClock()
     async with await asyncio.start_unix_server(_meeting(behave), tmp_path / "s"):
         await refusal(attached(clock, control=str(tmp_path / "s")), clock, reason)
@@ -107,7 +107,7 @@ def operators_folder(folder):
 async def test_an_incompatible_remote_node_is_explained(tmp_path, monkeypatch, behave, identity, denied, reason):
     """Over TLS with a key, if it has one."""
     if behave is _silent and identity is not STRANGER:
-        monkeypatch.setattr(places, "DIAL_S", 0.5)
+        monkeypatch.setattr(connect, "DIAL_S", 0.5)
     clock, folder, context = HandClock(), operators_folder(tmp_path / "operator"), None
     if identity is not None:
         context = await asyncio.to_thread(server_context, identity, [OPERATOR.certificate])

@@ -4,7 +4,6 @@ import pytest
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
-from dfs_tui.kit.cells import ASCII, text_of
 from dfs_tui.repair.state import (
     WorkerAt,
     WorkerRequest,
@@ -19,6 +18,7 @@ from dfs_tui.repair.state import (
     worker_rows,
     worker_state,
 )
+from dfs_tui.widgets.cells import ASCII, text_of
 from tests.tui.values import replace, worker_of
 from tests.tui.worlds import healthy
 

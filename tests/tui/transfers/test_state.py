@@ -4,10 +4,9 @@ import pytest
 
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
-from dfs_tui.cluster.values import Direction, TransferState
-from dfs_tui.kit.rate import STALLED_S, Rate
+from dfs_tui.cluster.types import Direction, TransferState
 from dfs_tui.transfers import state
-from dfs_tui.transfers.drawing import priority_words
+from dfs_tui.transfers.render import priority_words
 from dfs_tui.transfers.state import (
     ENDED_MAX,
     LINGER_S,
@@ -20,6 +19,7 @@ from dfs_tui.transfers.state import (
     recent,
     summarise,
 )
+from dfs_tui.widgets.rate import STALLED_S, Rate
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import transfers_of
 

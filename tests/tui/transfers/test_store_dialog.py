@@ -5,13 +5,13 @@ import threading
 
 from textual import events
 
-from dfs_core.client.excluding import Excluded
-from dfs_tui.kit.cells import UNICODE
-from dfs_tui.transfers import storing
-from dfs_tui.transfers.plan import ALL, Found, Scan, Skipped, plan
+from dfs_core.client.excludes import Excluded
+from dfs_tui.transfers import store_dialog
 from dfs_tui.transfers.state import StoreRequested
-from dfs_tui.transfers.storing import StoreDialog
-from tests.tui.showing import shown
+from dfs_tui.transfers.store_dialog import StoreDialog
+from dfs_tui.transfers.upload_plan import ALL, Found, Scan, Skipped, plan
+from dfs_tui.widgets.cells import UNICODE
+from tests.tui.dialog_host import shown
 from tests.tui.values import entry_of
 
 FOLDER = tuple(Found(f"/d/pics/{number:02}.raw", f"pics/{number:02}.raw", 1 << 20) for number in range(9))
@@ -56,7 +56,7 @@ async def test_a_dropped_folder_is_summarised_with_omitted_files():
 
 
 async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open(monkeypatch):
-    monkeypatch.setattr(storing, "LOOK_AGAIN_S", 0.02)
+    monkeypatch.setattr(store_dialog, "LOOK_AGAIN_S", 0.02)
     copies = 2
     async with shown(lambda: dialog_of("/d/pics", room=lambda _: (copies, 1 << 40)), (80, 30)) as dialog:
         await dialog.sees("9.00 MiB x 2 copies = 18.0 MiB of 1.00 TiB free")
@@ -185,8 +185,8 @@ async def test_an_older_plan_for_many_files_does_not_replace_a_newer_choice(monk
             may_end.wait(20)
         return made
 
-    monkeypatch.setattr(storing, "plan", slow)
-    monkeypatch.setattr(storing, "MANY", 5)
+    monkeypatch.setattr(store_dialog, "plan", slow)
+    monkeypatch.setattr(store_dialog, "MANY", 5)
     existing = {name: entry_of(name, 1, 5, 0.0) for name in ("pics/00.raw", "a/pics/00.raw")}
     async with shown(lambda: dialog_of("/d/pics", existing=existing), (80, 34)) as dialog:
         await dialog.sees("9 files")

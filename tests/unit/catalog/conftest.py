@@ -5,10 +5,10 @@ from contextlib import closing
 import apsw
 import pytest
 
-from dfs_core import page_sums
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import logical_rows, open_catalog
+from dfs_core.db import page_checksums
 from dfs_core.encoding.commands import (
     RaiseLevel,
     encode_batch,
@@ -55,7 +55,7 @@ class Ledger:
 
     def execute(self, statement):
         """Ask or change the file directly."""
-        with closing(page_sums.connect(self.path, mode="rw")) as connection:
+        with closing(page_checksums.connect(self.path, mode="rw")) as connection:
             return connection.execute(statement).fetchall()
 
     def reopen(self):

@@ -1,4 +1,6 @@
-"""Commands as an honest proposer would draft them. Older releases run this, too (`tests/released/using.py`)."""
+"""Commands as an honest proposer would draft them. Older releases run this, too
+(`tests/released/database_workload.py`).
+"""
 
 from random import Random
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.catalog.step import ChunksUnreferenced
+from dfs_core.catalog.apply_context import ChunksUnreferenced
 from dfs_core.encoding.commands import Expire
 from dfs_core.limits import EXPIRE_VERSIONS_MAX, PAGE_CHUNKS_MAX, SEALED_BYTES_MAX
 

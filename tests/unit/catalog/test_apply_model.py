@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from dfs_core.catalog.apply import CONDEMNED_REASONS, Applier
+from dfs_core.catalog.apply_context import ChunksUnreferenced, KeyChanged
 from dfs_core.catalog.query import CatalogReader
-from dfs_core.catalog.step import ChunksUnreferenced, KeyChanged
 from dfs_core.encoding.commands import (
     Abandon,
     Commit,

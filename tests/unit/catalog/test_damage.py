@@ -11,19 +11,19 @@ from typing import Any
 
 import pytest
 
-from dfs_core import page_sums
-from dfs_core.catalog import log, log_end
+from dfs_core.catalog import log, log_end_marker
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import logical_rows, open_catalog
+from dfs_core.db import page_checksums
 from dfs_core.encoding.commands import encode_batch, encode_command
 from dfs_core.errors import FileDamaged
 from dfs_core.model.ids import Address
 from dfs_core.model.raft_types import NOOP, HardState, LogEntry
-from dfs_core.store import state
+from dfs_core.store import node_state
+from dfs_core.store.node_state import NodeState
 from dfs_core.store.object_index import Entry, ObjectIndex
-from dfs_core.store.state import NodeState
 
 SECTOR = 4096
 CHANGES, SEEDS = 40, 30
@@ -174,10 +174,10 @@ def test_damage_is_noticed_or_does_no_harm(kinds, tmp_path, name, killed):
 @pytest.mark.parametrize(
     ("place", "safeguard", "without", "name", "killed"),
     [
-        (page_sums, "connect", partial(page_sums.connect, checked=False), "objects", False),
+        (page_checksums, "connect", partial(page_checksums.connect, checked=False), "objects", False),
         (log, "hash_of", lambda _: b"", "log", False),
-        (log_end.LogEnd, "read", lambda _: None, "log", True),
-        (state, "_hash", lambda _: b"", "state", False),
+        (log_end_marker.LogEnd, "read", lambda _: None, "log", True),
+        (node_state, "_hash", lambda _: b"", "state", False),
     ],
     ids=["checksums of pages", "hashes of entries", "the end of the log", "hashes of documents"],
 )

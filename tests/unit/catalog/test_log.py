@@ -7,8 +7,8 @@ from random import Random
 
 import pytest
 
-from dfs_core import page_sums
 from dfs_core.catalog.log import LogStore
+from dfs_core.db import page_checksums
 from dfs_core.errors import FileDamaged, StoreError, StoreFull
 from dfs_core.model.raft_types import (
     COMMAND,
@@ -177,7 +177,7 @@ def test_a_log_starts_after_an_installed_snapshot(log, held, keeps_tail, kept):
 
 def test_a_missing_row_is_detected(log, path):
     log.save(None, entries(1, 5))
-    page_sums.connect(path, mode="rw").execute('DELETE FROM entry WHERE "index" = 3')
+    page_checksums.connect(path, mode="rw").execute('DELETE FROM entry WHERE "index" = 3')
     with pytest.raises(FileDamaged, match="lacks entry 3"):
         log.read(1, 5, 10**9)
 

@@ -7,10 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core import page_sums
 from dfs_core.catalog import schema as rows_module
-from dfs_core.catalog.contents import FIND
-from dfs_core.catalog.copies import NEXT, NUMBERS
+from dfs_core.catalog.content_index import FIND
+from dfs_core.catalog.folder_copies import NEXT, NUMBERS
 from dfs_core.catalog.schema import (
     COUNTERS,
     EVERY_TABLE,
@@ -22,7 +21,8 @@ from dfs_core.catalog.schema import (
     recompute,
     row_number,
 )
-from dfs_core.database import transaction
+from dfs_core.db import page_checksums
+from dfs_core.db.connection import transaction
 from dfs_core.encoding.commands import (
     BeginGeneration,
     GrantAccess,
@@ -41,14 +41,14 @@ DOCUMENT = Path(__file__).parents[3] / "docs" / "catalog.md"
 @pytest.fixture
 def connection(full):
     """To a catalog with all tables."""
-    with closing(page_sums.connect(full.path, mode="rw")) as connection:
+    with closing(page_checksums.connect(full.path, mode="rw")) as connection:
         yield connection
 
 
 @pytest.fixture
 def new(empty):
     """To a new catalog."""
-    with closing(page_sums.connect(empty.path, mode="rw")) as connection:
+    with closing(page_checksums.connect(empty.path, mode="rw")) as connection:
         yield connection
 
 

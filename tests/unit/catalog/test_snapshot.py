@@ -13,9 +13,7 @@ from random import Random
 import apsw
 import pytest
 
-from dfs_core import page_sums
 from dfs_core.catalog.apply import Applier
-from dfs_core.catalog.foreign import check_foreign
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.catalog.schema import LOST_BEFORE, open_catalog
@@ -30,6 +28,8 @@ from dfs_core.catalog.snapshot import (
     snapshot_facts,
     write_snapshot,
 )
+from dfs_core.catalog.untrusted_snapshot import check_foreign
+from dfs_core.db import page_checksums
 from dfs_core.encoding.commands import BeginGeneration, GrantAccess, RaiseLevel, encode_batch, encode_command
 from dfs_core.errors import StoreError
 from dfs_core.model.ids import BUCKET_COUNT
@@ -156,13 +156,13 @@ def test_a_snapshot_of_a_release_without_checksums_gets_them(busy, snapshot, tmp
         connection.execute("VACUUM INTO ?", (str(older),))
     foreign = tmp_path / "foreign.sqlite"
     shutil.copy(older, foreign)
-    assert page_sums.has_sums(older) and not page_sums.were_written(older)
+    assert page_checksums.has_sums(older) and not page_checksums.were_written(older)
     install_snapshot(older, tmp_path / "new.sqlite")
     assert rows_of(tmp_path / "new.sqlite") == rows_of(busy.path)
-    assert page_sums.were_written(tmp_path / "new.sqlite")
+    assert page_checksums.were_written(tmp_path / "new.sqlite")
     strange = shutil.copy(foreign, tmp_path / "strange.sqlite")
     check_foreign(foreign)
-    connection = page_sums.connect(strange, mode="rw", checked=False)
+    connection = page_checksums.connect(strange, mode="rw", checked=False)
     connection.execute("CREATE VIEW more AS SELECT 1")
     connection.close()
     with pytest.raises(StoreError, match="dfs never creates"):

@@ -4,9 +4,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from dfs_core.encoding import admin_messages as upkeep
 from dfs_core.encoding import control_messages as control
 from dfs_core.encoding import space_messages as space
-from dfs_core.encoding import upkeep_messages as upkeep
 from dfs_core.encoding.message import Done, Message
 
 Answers = dict[type[Message], Any]

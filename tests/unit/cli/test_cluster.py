@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from dfs_core.cli import cluster
 from dfs_core.cli import run as run_module
-from dfs_core.cli.cluster import DrainRate
+from dfs_core.cli.commands import cluster
+from dfs_core.cli.commands.cluster import DrainRate
+from dfs_core.encoding.admin_messages import ChangeLayout, GetLayout
 from dfs_core.encoding.control_messages import GetStatus, ListPeers, OperatorStatus, RemoveMember
-from dfs_core.encoding.upkeep_messages import ChangeLayout, GetLayout
 
 from .states import ATTIC, well
 

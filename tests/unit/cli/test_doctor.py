@@ -5,9 +5,9 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus
-from dfs_core.encoding.upkeep_messages import ClusterExamined, ExamineCluster, MemberExamined
-from dfs_core.server.founding import init
+from dfs_core.server.cluster_init import init
 
 ATTIC = MemberExamined("cd" * 32, "attic", ahead_ms=40, asked=True)
 

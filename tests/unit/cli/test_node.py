@@ -14,8 +14,8 @@ from dfs_core.encoding.commands import RaiseLevel, encode_batch, encode_command
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LIMITS_RIGHTS, SERVES_OBJECTS
 from dfs_core.model.raft_types import COMMAND, LogEntry
-from dfs_core.server.founding import init
-from dfs_core.store.folder import DataFolder
+from dfs_core.server.cluster_init import init
+from dfs_core.store.data_dir import DataFolder
 from tests.unit.catalog.drafts import Drafts
 
 

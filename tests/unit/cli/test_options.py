@@ -23,7 +23,7 @@ from dfs_core.cli.options import (
     parse_size,
 )
 from dfs_core.errors import InvalidInput
-from dfs_core.words import counted, format_duration, format_size, format_wall
+from dfs_core.util.format import counted, format_duration, format_size, format_wall
 
 from .test_main import COMMANDS
 

@@ -24,9 +24,9 @@ from dfs_core.cli import progress
 from dfs_core.cli.output import out_json
 from dfs_core.cli.progress import ProgressBar, format_progress
 from dfs_core.cli.terminal import StatusLine, confirm_with_yes, confirmed, out, say
+from dfs_core.encoding.admin_messages import ChangeLayout, PreviewLayout
 from dfs_core.encoding.control_messages import ChangeSetting, CollectNow, CopyKey, GetStatus, RemoveKeys
-from dfs_core.encoding.upkeep_messages import ChangeLayout, PreviewLayout
-from dfs_core.words import escaped
+from dfs_core.util.format import escaped
 
 
 class Tagged(msgspec.Struct, tag="a_tag"):

@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 import zxingcpp
 
-from dfs_core.cli.recovery import BYTES_MAX, QUIET_ZONE, is_picture, lines_of, matrix_of, picture_of
+from dfs_core.cli.commands.recovery import BYTES_MAX, QUIET_ZONE, is_picture, lines_of, matrix_of, picture_of
 from dfs_core.crypto.recovery import RecoverySheet
 from dfs_core.crypto.secrets import ClusterSecrets
-from dfs_core.encoding.upkeep_messages import GetSecretEpochs, SecretEpochEntry, SecretEpochsListed
+from dfs_core.encoding.admin_messages import GetSecretEpochs, SecretEpochEntry, SecretEpochsListed
 from dfs_core.model.ids import ClusterId, NodeId
-from dfs_core.server.founding import init
-from dfs_core.server.recovery import forced_majority
-from dfs_core.server.recovery.forced_majority import ForceResult, Plan
-from dfs_core.server.recovery.restoring import DrillResult, LostVersion, Restored, Snapshot
+from dfs_core.server.cluster_init import init
+from dfs_core.server.recovery import force_quorum
+from dfs_core.server.recovery.force_quorum import ForceResult, Plan
+from dfs_core.server.recovery.restore import DrillResult, LostVersion, Restored, Snapshot
 
 
 def typed(monkeypatch: pytest.MonkeyPatch, text: str, *, terminal: bool = False) -> None:
@@ -93,7 +93,7 @@ def test_a_drill_ends_with_one_clear_line_and_its_exit_code(run, monkeypatch, fo
         asked.append((sheet, addresses, how["sample"]))
         return found
 
-    monkeypatch.setattr("dfs_core.server.recovery.restoring.drill", rehearse)
+    monkeypatch.setattr("dfs_core.server.recovery.restore.drill", rehearse)
     words = ("recovery", "drill", *SHEET.text().split(), "--from", "nas:1")
     ended = run(*words, "--all")
     assert (ended.code, asked) == (code, [(SHEET, ("nas:1",), None)])
@@ -105,7 +105,7 @@ def test_a_drill_ends_with_one_clear_line_and_its_exit_code(run, monkeypatch, fo
 
 def test_a_restored_cluster_is_started_in_the_folder_that_was_given(run, tmp_path, monkeypatch):
     made = Restored("ab" * 32, "cd" * 16, str(tmp_path), WHOLE)
-    monkeypatch.setattr("dfs_core.server.recovery.restoring.restore", lambda *_, **__: made)
+    monkeypatch.setattr("dfs_core.server.recovery.restore.restore", lambda *_, **__: made)
     ended = run("recovery", "restore", *SHEET.text().split(), "--data-dir", str(tmp_path))
     assert (ended.code, f"'dfs-core node --data-dir {tmp_path}'" in ended.err) == (0, True)
 
@@ -124,7 +124,7 @@ def test_a_forced_majority_explains_its_effect_and_asks(run, tmp_path, monkeypat
         asked.append((folder, destroyed, agree(PLAN)))
         return ForceResult(PLAN)
 
-    monkeypatch.setattr(forced_majority, "force_majority", force)
+    monkeypatch.setattr(force_quorum, "force_majority", force)
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
     named = ("--destroyed", "6c6c", "--destroyed", "66")
     done = run("recovery", "force-quorum", "--data-dir", str(tmp_path), *named, *options)
@@ -137,7 +137,7 @@ def test_a_forced_majority_explains_its_effect_and_asks(run, tmp_path, monkeypat
 
 
 def test_a_forced_majority_reports_that_it_completes_an_earlier_call(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(forced_majority, "force_majority", lambda folder, destroyed, **_: ForceResult(None))
+    monkeypatch.setattr(force_quorum, "force_majority", lambda folder, destroyed, **_: ForceResult(None))
     assert "an earlier, interrupted call" in run("recovery", "force-quorum", "--data-dir", str(tmp_path)).out
 
 

@@ -9,10 +9,10 @@ import pytest
 import pytest_asyncio
 
 from dfs_core.client import Client
-from dfs_core.client.folders import batches
+from dfs_core.client.folders import common
 from dfs_core.client.tree import RECORD_FOLDER, RECORD_NAME
 from dfs_core.encoding.control_messages import FileFollows, SmallFile
-from dfs_core.transport.lending import LentFiles
+from dfs_core.transport.fd_passing import PassedFiles
 from tests.world import own_world, world, world_of_file
 
 __all__ = ("own_world", "world", "world_of_file")
@@ -106,7 +106,7 @@ def on_disk(folder):
 @pytest.fixture(autouse=True)
 def short_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     """Where no leader comes back, a test need not wait for it as long as a person."""
-    monkeypatch.setattr(batches, "LEADER_BACK_S", 0.5)
+    monkeypatch.setattr(common, "LEADER_BACK_S", 0.5)
 
 
 both_ways = pytest.mark.parametrize("client", [True, False], ids=["lent", "sent"], indirect=True)
@@ -118,7 +118,7 @@ async def client(world, request):
     """Its node has no keys."""
     await world.use_large_chunks()
     takes_files = getattr(request, "param", True)
-    with nullcontext() if takes_files else patch.object(LentFiles, "receive", AsyncMock()):
+    with nullcontext() if takes_files else patch.object(PassedFiles, "receive", AsyncMock()):
         async with await Client.connect(world.control) as client:
             yield client
     await world.empty()

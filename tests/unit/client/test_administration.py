@@ -3,8 +3,8 @@
 import pytest
 
 from dfs_core.client import HealthFound, HealthItem, HealthReport, KeyEntry
+from dfs_core.encoding.admin_messages import GetHealth, ItemsListed, ListItems
 from dfs_core.encoding.control_messages import KeyPage, ListKeys
-from dfs_core.encoding.upkeep_messages import GetHealth, ItemsListed, ListItems
 
 
 async def test_files_with_missing_copies_are_read_in_pages(world):

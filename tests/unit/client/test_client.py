@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from dfs_core.client import Client, InvalidInput, KeyNotFound, NodeNotRunning, PeerUnreachable, Refused, StatusReported
-from dfs_core.client.connecting import naming_loss
+from dfs_core.client.connection import naming_loss
 from dfs_core.encoding.control_messages import GetHistory, KeyEntry, KeyPage, ListKeys, Watch
 from dfs_core.encoding.message import Done
 

@@ -17,16 +17,16 @@ from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from dfs_core.client import Found, IfExists, Problem, Root, path_below, retrieve_folder, root_of, store_roots, walk
-from dfs_core.client.folders.records import Seen
-from dfs_core.client.names import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
+from dfs_core.client.filenames import FOLDER_PART, file_name, is_folder_key, key_part, typed_key
+from dfs_core.client.folders.state_db import StatCache
+from dfs_core.client.local_writer import partial_name
 from dfs_core.client.tree import RECORD_NAME, Walked, mtime_of
-from dfs_core.client.writing import partial_name
 from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, encode_operator
 from dfs_core.encoding.peer_messages import MembersKnown
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.local.state import ClusterRecord, save
 from dfs_core.model.ids import ClusterId, NodeId, check_key
-from dfs_core.store.folder import DataFolder, Marker
+from dfs_core.store.data_dir import DataFolder, Marker
 
 from .conftest import Watcher
 
@@ -145,7 +145,7 @@ def test_data_folders_of_dfs_are_omitted(tmp_path, kind):
     elif kind == "cluster":
         save(ours, ClusterRecord())
     elif kind == "record":
-        Seen("cluster", ours / RECORD_NAME).close()
+        StatCache("cluster", ours / RECORD_NAME).close()
     else:
         ours.rmdir()
         ours = tmp_path / partial_name("letter", "ab" * 32)

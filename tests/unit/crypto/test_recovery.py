@@ -8,7 +8,7 @@ from blake3 import blake3
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from dfs_core.cli.recovery import picture_of
+from dfs_core.cli.commands.recovery import picture_of
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.recovery import (
     POINTER_BYTES_MAX,

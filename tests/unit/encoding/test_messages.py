@@ -2,6 +2,7 @@
 
 import re
 
+from dfs_core.encoding.admin_messages import BanPeer, MemberChange
 from dfs_core.encoding.control_messages import (
     CopyKey,
     ListKeys,
@@ -13,7 +14,6 @@ from dfs_core.encoding.control_messages import (
 )
 from dfs_core.encoding.messages import ALL_MESSAGES, BY_TAG, senders_of, tag_of
 from dfs_core.encoding.peer_messages import BUCKET_SUM, CHUNK_HELD, HoldSecret, LaneOffered, SecretTold
-from dfs_core.encoding.upkeep_messages import BanPeer, MemberChange
 from dfs_core.limits import BAN_S_DEFAULT, BAN_S_MAX, BUCKET_PAGE_MAX, MESSAGE_BYTES_MAX, OWE_CHUNKS_MAX
 from dfs_core.model.ids import BUCKET_COUNT, Address
 

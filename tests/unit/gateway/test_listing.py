@@ -3,8 +3,8 @@
 import itertools
 
 from dfs_core.gateway.buckets import Buckets
+from dfs_core.gateway.key_mapping import store_key
 from dfs_core.gateway.listing import Listings
-from dfs_core.gateway.naming import store_key
 
 KEYS = ("a/", "a/.", "a/b", "a//b", "a/../c", "f/", "f/o", "of", "v", "x-1", "x-2", "‛folder")
 

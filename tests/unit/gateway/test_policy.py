@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 from aiohttp.test_utils import RawTestServer
 
-from dfs_core.encoding.upkeep_messages import AccessEntry
+from dfs_core.encoding.admin_messages import AccessEntry
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.policy import read_policy
 from dfs_core.gateway.server import Endpoint
@@ -22,7 +22,7 @@ TAGGED = b"<Tagging><TagSet><Tag><Key>for</Key><Value>%b</Value></Tag></TagSet><
 async def box(store, ask, monkeypatch):
     """Sets the policy of the bucket `box`, in which is `k`, and returns the status."""
     monkeypatch.setattr("dfs_core.gateway.buckets.KNOWN_FOR_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public.KNOWN_FOR_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.public_access.KNOWN_FOR_S", 0)
     store.access["guest"] = AccessEntry("guest", "guest", False, "guests", 0)
     await ask("PUT", "/box")
     await ask("PUT", "/guests")

@@ -15,8 +15,8 @@ from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 
 from dfs_core.client import PeerUnreachable
-from dfs_core.client.connecting import THE_NODE
-from dfs_core.encoding.upkeep_messages import AccessEntry
+from dfs_core.client.connection import THE_NODE
+from dfs_core.encoding.admin_messages import AccessEntry
 from dfs_core.gateway.server import Endpoint
 
 from .conftest import policy
@@ -111,7 +111,7 @@ async def test_a_lock_is_set_although_the_node_ends(store, ask, monkeypatch, los
 def public(store, ask, monkeypatch):
     """Whether anyone may list the bucket, and read the object `k` of it."""
     monkeypatch.setattr("dfs_core.gateway.buckets.KNOWN_FOR_S", 0)
-    monkeypatch.setattr("dfs_core.gateway.public.KNOWN_FOR_S", 0)
+    monkeypatch.setattr("dfs_core.gateway.public_access.KNOWN_FOR_S", 0)
 
     async def found() -> tuple[bool, bool]:
         return await ask("GET", "/box", by="") == 200, await ask("HEAD", "/box/k", by="") == 200

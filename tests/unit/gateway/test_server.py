@@ -9,9 +9,9 @@ from aiohttp.test_utils import RawTestServer
 
 from dfs_core.client import NoMajority
 from dfs_core.gateway import server
+from dfs_core.gateway.dispatch import Service
 from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.request import S3Response
-from dfs_core.gateway.service import Service
 
 
 class Memory:

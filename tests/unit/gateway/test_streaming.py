@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from aiohttp import web
 
+from dfs_core.gateway.dispatch import Service
 from dfs_core.gateway.request import S3Response
 from dfs_core.gateway.server import Endpoint
-from dfs_core.gateway.service import Service
 from tests.simulation.loop import VirtualLoop
 
 KIB = 1024

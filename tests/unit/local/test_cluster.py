@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from dfs_core.crypto.invitation import Invitation
+from dfs_core.encoding.admin_messages import GetLayout
 from dfs_core.encoding.control_messages import GetStatus, RemoveMember
 from dfs_core.encoding.message import Done
-from dfs_core.encoding.upkeep_messages import GetLayout
 from dfs_core.errors import PORT_IN_USE, InvalidInput, NodeFailed, NodeNotRunning
 from dfs_core.local import LocalCluster, NodeWish, process, state
 from dfs_core.local import cluster as cluster_module
@@ -17,7 +17,7 @@ from dfs_core.local.cluster import SHEET_NAME
 from dfs_core.local.nodes import NodeProcesses
 from dfs_core.local.state import ClusterRecord, NodeRecord
 from dfs_core.model.ids import NodeId
-from dfs_core.server import founding
+from dfs_core.server import cluster_init
 
 
 class StandIns(NodeProcesses):
@@ -80,7 +80,7 @@ async def test_the_first_node_founds_the_cluster_and_the_others_join(cluster, tm
 
 
 async def test_an_interrupted_founding_continues_with_its_recovery_sheet(tmp_path, stand_ins):
-    founded = founding.init(tmp_path / "root" / "n1" / "data", capacity=1 << 30)
+    founded = cluster_init.init(tmp_path / "root" / "n1" / "data", capacity=1 << 30)
     await LocalCluster(tmp_path / "root").up(1)
     assert (tmp_path / "root" / SHEET_NAME).read_text() == founded.recovery_sheet
     assert stand_ins.commands == []

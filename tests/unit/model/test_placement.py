@@ -15,10 +15,10 @@ from dfs_core.errors import InvalidInput, PeerUnreachable
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
+from dfs_core.model.layout_preview import MemberEdit, changed, preview
 from dfs_core.model.member import Member
 from dfs_core.model.placement import achievable_shares, draw_weights, holders, ranked
-from dfs_core.model.preview import MemberEdit, changed, preview
-from dfs_core.model.tally import Tally
+from dfs_core.model.write_quorum import WriteQuorum
 
 
 def named(name: str) -> NodeId:
@@ -392,7 +392,7 @@ GONE = PeerUnreachable("peer", "no link")
     ],
 )
 def test_the_holders_are_asked_first_and_the_next_nodes_replace_those_that_fail(answers, asked, holding):
-    tally = Tally(NODES, copies=3, needed=2)
+    tally = WriteQuorum(NODES, copies=3, needed=2)
     assert tally.take() == (A, B, C)
     for node, succeeded in answers:
         if succeeded:
@@ -404,7 +404,7 @@ def test_the_holders_are_asked_first_and_the_next_nodes_replace_those_that_fail(
 
 
 def test_a_node_that_has_the_chunk_is_not_asked():
-    tally = Tally(NODES, copies=3, needed=2)
+    tally = WriteQuorum(NODES, copies=3, needed=2)
     tally.succeed(A)
     tally.succeed(E)
     assert tally.is_enough
@@ -412,12 +412,12 @@ def test_a_node_that_has_the_chunk_is_not_asked():
 
 
 def test_a_node_that_is_named_twice_counts_once():
-    assert Tally([A, A], copies=3, needed=2).take() == (A,)
+    assert WriteQuorum([A, A], copies=3, needed=2).take() == (A,)
 
 
 def test_a_tally_counts_at_least_one_copy():
     with pytest.raises(ValueError, match="cannot count 0"):
-        Tally(NODES, copies=3, needed=0)
+        WriteQuorum(NODES, copies=3, needed=0)
 
 
 @pytest.mark.parametrize("needed", [1, 2, 3])
@@ -435,7 +435,7 @@ def test_the_result_does_not_depend_on_the_order_of_answers(count, copies, neede
 
 
 def play(nodes: list[NodeId], answers: tuple[bool, ...], order: tuple[int, ...], copies: int, needed: int) -> bool:
-    tally = Tally(nodes, copies=copies, needed=needed)
+    tally = WriteQuorum(nodes, copies=copies, needed=needed)
     asked = set(tally.take())
     while asked:
         n = next(n for n in order if nodes[n] in asked)
@@ -452,7 +452,7 @@ def play(nodes: list[NodeId], answers: tuple[bool, ...], order: tuple[int, ...],
 
 
 def test_a_failed_node_can_be_asked_again_after_all_others():
-    tally = Tally([A, B, C], copies=2, needed=2)
+    tally = WriteQuorum([A, B, C], copies=2, needed=2)
     tally.take()
     tally.succeed(A)
     tally.fail(B, GONE)

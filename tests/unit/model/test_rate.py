@@ -2,7 +2,7 @@
 
 import pytest
 
-from dfs_core.model.rate import RATE_HORIZON_S, Rate
+from dfs_core.util.rate import RATE_HORIZON_S, Rate
 
 
 def test_the_rate_follows_changes_and_falls_during_a_pause():

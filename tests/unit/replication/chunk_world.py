@@ -27,8 +27,8 @@ from dfs_core.limits import ASK_CHUNKS_MAX, GIB
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member
-from dfs_core.replication.chunks.fence import Fence
-from dfs_core.replication.chunks.holders import Chunks
+from dfs_core.replication.chunks.gc_fence import Fence
+from dfs_core.replication.chunks.manager import ChunkManager
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.transport.hello import PROTOCOL_MAX
@@ -214,7 +214,7 @@ class World(Peers):
         self.layout = Layout(
             1, tuple(Member(node, b"", "full", "", 100 * GIB, "joined", (), 0) for node in self.stores), copies
         )
-        self.chunks = Chunks(
+        self.chunks = ChunkManager(
             node=self.me,
             store=self.stores[self.me],
             peers=self,

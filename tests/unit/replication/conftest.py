@@ -30,7 +30,7 @@ from dfs_core.errors import DfsError, PeerUnreachable
 from dfs_core.model import manifest
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import COMMAND, Configuration, HardState, LogEntry, RaftMessage, RaftSettings
-from dfs_core.replication.files import storing
+from dfs_core.replication.files import writer
 from dfs_core.replication.log.consensus import Consensus
 from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource, finish_incoming
 
@@ -123,7 +123,7 @@ PAGE = 8
 @pytest.fixture
 def small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     """Manifests have a page for each `PAGE` chunks, so that small files have several."""
-    for module in (manifest, storing):
+    for module in (manifest, writer):
         monkeypatch.setattr(module, "PAGE_CHUNKS_MAX", PAGE)
 
 

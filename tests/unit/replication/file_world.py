@@ -16,9 +16,9 @@ from dfs_core.errors import DfsError
 from dfs_core.limits import CHUNK_BYTES_MIN
 from dfs_core.model.ids import Address, ClusterId, NodeId, VersionId
 from dfs_core.model.raft_types import COMMAND, Configuration, LogEntry
-from dfs_core.replication.files.retrieving import FileReader
-from dfs_core.replication.files.storing import ByteSource, BytesSource, FileWriter, StoreRequest
-from dfs_core.replication.files.versions import FileCopier, KeyRemover
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.files.version_operations import FileCopier, KeyRemover
+from dfs_core.replication.files.writer import ByteSource, BytesSource, FileWriter, StoreRequest
 from tests.support.context import context
 
 from .chunk_world import World

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from dfs_core.catalog.step import Applied
+from dfs_core.catalog.apply_context import Applied
 from dfs_core.clock import SystemClock
 from dfs_core.encoding.commands import Commit, Outcome, Remove, SetMember, decode_command, encode_command
 from dfs_core.encoding.peer_messages import Propose, Proposed
@@ -27,7 +27,7 @@ from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log import consensus
 from dfs_core.replication.log import proposals as proposals_module
 from dfs_core.replication.log.consensus import without_removed
-from dfs_core.replication.log.passing import QUEUED_BYTES
+from dfs_core.replication.log.forwarding import QUEUED_BYTES
 from dfs_core.replication.log.proposals import COMMAND_OVERHEAD_BYTES, FURTHER_SUBMITTERS, RESUBMIT_S, Proposals
 from tests.simulation.loop import VirtualLoop
 from tests.support.clock import ManualClock

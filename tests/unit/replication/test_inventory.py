@@ -12,8 +12,8 @@ from dfs_core.limits import PACKED_BYTES_MAX, SEALED_BYTES_MAX
 from dfs_core.model.ids import BUCKET_COUNT, DIGEST_BYTES, EMPTY, Address, BucketSum, sum_of
 from dfs_core.replication.chunks import inventory
 from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory, Report
-from dfs_core.store.held_index import HELD_NAME, HeldIndex
-from dfs_core.store.hold import HoldingStore
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 from dfs_core.testing.store_contract import ChunkStoreContract

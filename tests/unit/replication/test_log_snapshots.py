@@ -9,19 +9,19 @@ from unittest.mock import patch
 
 import pytest
 
-from dfs_core import syncing
 from dfs_core.catalog.apply import Applier
 from dfs_core.catalog.log import LogStore
 from dfs_core.catalog.schema import open_catalog
 from dfs_core.catalog.snapshot import write_snapshot
 from dfs_core.clock import SystemClock
+from dfs_core.disk import fsync
 from dfs_core.encoding.commands import Found, encode_batch, encode_command
 from dfs_core.encoding.peer_messages import FetchSnapshot
 from dfs_core.errors import InvalidInput, PeerUnreachable, StoreError
 from dfs_core.model.raft_types import COMMAND, NOOP, LogEntry, SnapshotWanted
 from dfs_core.replication.log import snapshots
+from dfs_core.replication.log.compaction import LogCompactor
 from dfs_core.replication.log.snapshots import INCOMING_NAME, KEPT_S, PART_NAME, SnapshotSource, finish_incoming
-from dfs_core.replication.log.truncating import LogUpkeep
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.world import until
@@ -208,8 +208,8 @@ async def test_a_snapshot_that_is_not_needed_is_deleted(seats, tmp_path):
 KEPT_BYTES = 1000
 
 
-def upkeep_of(seat: Seat) -> LogUpkeep:
-    return LogUpkeep(
+def upkeep_of(seat: Seat) -> LogCompactor:
+    return LogCompactor(
         context(consensus=seat.consensus, clock=SystemClock()),
         log=seat.log,
         applier=seat.applier,
@@ -256,7 +256,7 @@ async def test_a_node_that_lacks_only_kept_entries_needs_no_snapshot(seats):
 async def test_entries_are_deleted_only_once_the_catalog_is_durable(seats, tmp_path):
     seat = await leader_of(seats)
     await store(seat, 1, 20)
-    failing = patch.object(syncing, "sync_path", side_effect=OSError(errno.EIO, "the disk fails"))
+    failing = patch.object(fsync, "sync_path", side_effect=OSError(errno.EIO, "the disk fails"))
     with failing, pytest.raises(StoreError):
         await upkeep_of(seat).step()
     assert seat.log.first_index == 1

@@ -12,7 +12,7 @@ from dfs_core.errors import NoMajority, PeerUnreachable, Refused
 from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import Configuration
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.recovery.rotation import Rotation
+from dfs_core.server.recovery.secret_rotation import Rotation
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.world import until

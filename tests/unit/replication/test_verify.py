@@ -7,9 +7,9 @@ import pytest
 from dfs_core.encoding.peer_messages import ChunkChecked
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.replication.chunks.verify import AddressLocks, Verified, Verifier, reread
-from dfs_core.store.chunk_folder import FileChunkStore
+from dfs_core.store.local_backend import FileChunkStore
 
-from .workers.repairing import Cluster
+from .workers.repair_world import Cluster
 
 CHUNKS = [b"chunk %d" % number for number in range(40)]
 ADDRESSES = [Address.of(data) for data in CHUNKS]

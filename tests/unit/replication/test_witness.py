@@ -27,9 +27,9 @@ from dfs_core.model.raft_types import (
 )
 from dfs_core.replication.log import witness as witness_module
 from dfs_core.replication.log.members import MemberList
-from dfs_core.replication.log.starts import Starts
-from dfs_core.replication.log.witness import Sealing, Witness
-from dfs_core.store.state import NodeState
+from dfs_core.replication.log.start_counter import StartCounter
+from dfs_core.replication.log.witness import EntrySealer, Witness
+from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.world import until
@@ -43,7 +43,9 @@ ENTRIES = AppendEntries(1, 0, 0, 0, [LogEntry(1, 1, COMMAND, b"the key 'diary'")
 
 
 def sealing(secrets, *ahead):
-    return Sealing(cluster=CLUSTER, secrets=lambda: secrets, ahead=lambda: ahead, is_vault=lambda node: node == VAULT)
+    return EntrySealer(
+        cluster=CLUSTER, secrets=lambda: secrets, ahead=lambda: ahead, is_vault=lambda node: node == VAULT
+    )
 
 
 def test_a_witness_gets_no_name_and_gives_back_every_byte():
@@ -71,7 +73,7 @@ class Started:
         self.members = MemberList(MembersKnown(1, 3, [vault]))
         self.state = NodeState(folder / "state.sqlite")
         here = context(node=NodeId(VAULT), members=self.members, peers=self, clock=self.clock)
-        starts = Starts(here.node, self.state, folder)
+        starts = StartCounter(here.node, self.state, folder)
         starts.count()
         self.witness = Witness(here, folder, self.state, starts, random=Random(1), settings=RaftSettings())
 

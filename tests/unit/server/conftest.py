@@ -7,7 +7,7 @@ import pytest
 
 from dfs_core.client import Client
 from dfs_core.server import Node
-from dfs_core.store.state import NodeState
+from dfs_core.store.node_state import NodeState
 from tests.support.clock import ManualClock
 from tests.world import World, own_world, world, world_of_file
 
@@ -17,13 +17,13 @@ PAUSES = (
     "replication.workers.audit.AGAIN_S",
     "replication.workers.audit.PULL_S",
     "replication.workers.audit.SETTLE_S",
-    "replication.workers.collect.STEP_S",
-    "server.api.promises.LOOK_S",
-    "server.api.promises.WAIT_S",
+    "replication.workers.gc.STEP_S",
+    "server.api.reservations.LOOK_S",
+    "server.api.reservations.WAIT_S",
     "server.members.heartbeat.PING_INTERVAL_S",
-    "server.upkeep.healing.LOOK_S",
-    "server.upkeep.health.LOOK_S",
-    "server.upkeep.health.SHARE_S",
+    "server.maintenance.chunk_service.LOOK_S",
+    "server.maintenance.health.LOOK_S",
+    "server.maintenance.health.SHARE_S",
 )
 
 

@@ -16,8 +16,8 @@ from dfs_core.model.ids import ClusterId, NodeId
 from dfs_core.model.member import Member, check_addresses
 from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.server import Node, NodeConfig
-from dfs_core.server.founding import init
-from dfs_core.server.joining import join
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import join
 from dfs_core.server.members import addresses as addresses_module
 from dfs_core.server.members.addresses import (
     RECORDS_SHARED_MAX,

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
+from dfs_core.encoding.admin_messages import HealthFound, HealthReport
 from dfs_core.encoding.alert_messages import AddAlert, AlertBook, AlertSent, ListAlerts, Receiver
-from dfs_core.encoding.upkeep_messages import HealthFound, HealthReport
 from dfs_core.errors import PeerUnreachable
 from dfs_core.model.ids import NodeId
-from dfs_core.server.upkeep import alerts
-from dfs_core.server.upkeep.alerts import Alerts, merged
+from dfs_core.server.maintenance import alerts
+from dfs_core.server.maintenance.alerts import Alerts, merged
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
 from tests.world import until

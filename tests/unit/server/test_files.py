@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from blake3 import blake3
 
-from dfs_core.client.together import SHORT_BYTES
+from dfs_core.client.batch import SHORT_BYTES
 from dfs_core.encoding.control_messages import (
     EventsDropped,
     FileVersion,
@@ -25,7 +25,7 @@ from dfs_core.errors import Cancelled, FileChanged, FileUnusable, InvalidInput, 
 from dfs_core.limits import COPIES_MAX, FILE_BYTES_MAX, GROUP_BYTES_MAX, INLINE_BYTES_MAX, MIB
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.events import EventBus
-from dfs_core.replication.files import storing_together
+from dfs_core.replication.files import batch_writer
 from dfs_core.server.api.files import ENDED_KEPT, REPORT_INTERVAL_S, Transfers
 from tests.world import CHUNK, answer_when, until
 
@@ -380,8 +380,8 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
 
 async def test_small_files_that_a_program_stores_at_the_same_time_are_written_together(world, monkeypatch):
     """Each size up to the limit of short requests, right above that of files in the catalog."""
-    together = AsyncMock(side_effect=storing_together.store_together)
-    monkeypatch.setattr(storing_together, "store_together", together)
+    together = AsyncMock(side_effect=batch_writer.store_together)
+    monkeypatch.setattr(batch_writer, "store_together", together)
     for size in (INLINE_BYTES_MAX + 1, SHORT_BYTES):
         contents = {world.key(f"{size}/{number}"): os.urandom(size) for number in range(40)}
         await asyncio.gather(*(world.client.store(key, data) for key, data in contents.items()))

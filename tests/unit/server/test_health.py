@@ -7,8 +7,8 @@ from unittest.mock import patch
 
 import pytest
 
+from dfs_core.encoding.admin_messages import HealthChanged, HealthItem, HealthReport, ListItems, Repair
 from dfs_core.encoding.control_messages import EventRecorded
-from dfs_core.encoding.upkeep_messages import HealthChanged, HealthItem, HealthReport, ListItems, Repair
 from dfs_core.errors import InvalidInput, NoMajority
 from dfs_core.limits import LIST_PAGE_MAX
 from dfs_core.model.health import Totals
@@ -16,7 +16,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.events import EventBus
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.server.upkeep.health import LOOK_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
+from dfs_core.server.maintenance.health import LOOK_S, REPEAT_S, SHARE_S, SILENT_S, HealthBoard, HealthSharer
 from tests.support.clock import ManualClock
 from tests.support.context import context
 from tests.world import CHUNK, answer_when

@@ -14,7 +14,7 @@ from dfs_core.limits import COPIES_DEFAULT, PING_INTERVAL_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.member import Member
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.server.api.names import NameBook
+from dfs_core.server.api.node_names import NameBook
 from dfs_core.server.members.addresses import AddressBook
 from dfs_core.server.members.heartbeat import TOLD_AT_ONCE, Heartbeat, PeerRecords, remembered_members
 from tests.support.clock import ManualClock

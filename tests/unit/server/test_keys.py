@@ -9,7 +9,7 @@ from blake3 import blake3
 
 from dfs_core.client import VersionChanged
 from dfs_core.client import client as client_module
-from dfs_core.client.together import READ_BYTES
+from dfs_core.client.batch import READ_BYTES
 from dfs_core.encoding.codec import CODECS
 from dfs_core.encoding.control_messages import ChunkHolders, FileVersion, KeyDetail, KeyEntry
 from dfs_core.errors import InvalidInput, KeyNotFound, NoMajority, Refused

@@ -10,16 +10,16 @@ import pytest
 from dfs_core.crypto.identity import Identity
 from dfs_core.crypto.invitation import Invitation, redeem_proof
 from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.admin_messages import HealthItem, ItemsListed
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Redeem
-from dfs_core.encoding.upkeep_messages import HealthItem, ItemsListed
 from dfs_core.errors import InvalidInput, NoMajority, NotAllowed, NotLeader, PeerError, Refused, StoreFull
 from dfs_core.limits import INVITATION_EXPIRES_S_MAX, UPTIME_SAVE_PERIOD_S
 from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL
 from dfs_core.replication.log.admission import TimedInvitations
 from dfs_core.replication.log.members import MemberList
-from dfs_core.server.api.names import NameBook
+from dfs_core.server.api.node_names import NameBook
 from dfs_core.server.members.membership import NAMED_MAX, ClusterApi, Removal
 from tests.support.context import context
 from tests.world import CHUNK, recorded

@@ -6,8 +6,8 @@ import pytest
 import pytest_asyncio
 from prometheus_client.parser import text_string_to_metric_families
 
+from dfs_core.encoding.admin_messages import Repair, WorkerStatus
 from dfs_core.encoding.control_messages import NodeStatus
-from dfs_core.encoding.upkeep_messages import Repair, WorkerStatus
 from dfs_core.errors import DfsError, StoreError
 from dfs_core.server.api.metrics import FIGURES, MetricsServer, Seen, text_of
 

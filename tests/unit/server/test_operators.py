@@ -18,11 +18,11 @@ from dfs_core.client import (
     Refused,
     VersionNotFound,
 )
+from dfs_core.encoding.admin_messages import CreateAccess
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.messages import ALL_MESSAGES, right_for, senders_of, tag_of
-from dfs_core.encoding.upkeep_messages import CreateAccess
 from dfs_core.model.layout import LIMITS_RIGHTS
-from dfs_core.server.joining import join
+from dfs_core.server.cluster_join import join
 from tests.world import until
 
 

@@ -14,7 +14,7 @@ from async_upnp_client.const import HttpRequest
 from async_upnp_client.exceptions import UpnpConnectionError
 
 from dfs_core.crypto.invitation import Invitation
-from dfs_core.encoding.upkeep_messages import MemberExamined
+from dfs_core.encoding.admin_messages import MemberExamined
 from dfs_core.errors import ConfigError
 from dfs_core.server import node
 from dfs_core.server.members.port_mapping import (

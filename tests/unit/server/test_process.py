@@ -9,8 +9,8 @@ import pytest
 from dfs_core.errors import StoreFull
 from dfs_core.limits import GIB
 from dfs_core.server import Node, NodeConfig, process
-from dfs_core.server.founding import init
-from dfs_core.store.disk import RESERVE_NAME
+from dfs_core.server.cluster_init import init
+from dfs_core.store.durable_io import RESERVE_NAME
 from tests.support.cli import Cli
 
 

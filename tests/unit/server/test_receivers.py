@@ -12,8 +12,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from dfs_core.errors import InvalidInput, NotFound
-from dfs_core.server.upkeep import alert_sending, alerts
-from dfs_core.server.upkeep.alert_sending import checked_address, send, without_secrets
+from dfs_core.server.maintenance import alert_delivery, alerts
+from dfs_core.server.maintenance.alert_delivery import checked_address, send, without_secrets
 from tests.support.mail_server import MailServer
 
 TEXT = "LOST: 3 files of Jürgen\nwhy"
@@ -58,7 +58,7 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
     seen = (tmp_path / "arguments").read_text()
     assert "sh" in seen and SECRET not in seen, "everybody on the machine can read them"
     for inbox.status, timeout_s, why in ((500, 60.0, "HTTP status 500"), (0, 0.2, "no answer within")):
-        monkeypatch.setattr(alert_sending, "TIMEOUT_S", timeout_s)
+        monkeypatch.setattr(alert_delivery, "TIMEOUT_S", timeout_s)
         (tried,) = await client.try_alerts(hook.id)
         assert why in tried.error and SECRET not in tried.error
     await client.remove_alert(hook.id)
@@ -102,7 +102,7 @@ async def test_an_address_gets_its_mail_through_the_mail_server_of_this_machine(
     assert checked_address("mail", "you@example.com") == "you@example.com"
     assert without_secrets("mail", "you@example.com") == "…@example.com"
     async with await asyncio.start_server(mail_server.talk, "127.0.0.1", 0) as server:
-        monkeypatch.setattr(alert_sending, "SMTP", server.sockets[0].getsockname())
+        monkeypatch.setattr(alert_delivery, "SMTP", server.sockets[0].getsockname())
         assert not await send("mail", "you@example.com", TEXT, is_good=False, cluster="home")
         mail_server.refuses = "550 5.7.1 <you@example.com>: Relay access denied"
         refusal = await send("mail", "you@example.com", TEXT, is_good=False, cluster="home")
@@ -115,7 +115,7 @@ async def test_an_address_gets_its_mail_through_the_mail_server_of_this_machine(
 async def test_without_a_mail_server_the_mail_has_not_left(monkeypatch):
     async with await asyncio.start_server(lambda *_: None, "127.0.0.1", 0) as server:
         place = server.sockets[0].getsockname()
-    monkeypatch.setattr(alert_sending, "SMTP", place)
+    monkeypatch.setattr(alert_delivery, "SMTP", place)
     assert "no mail server" in await send("mail", "you@example.com", "x", is_good=True, cluster="home")
 
 
@@ -134,7 +134,7 @@ def test_a_workflow_of_teams_gets_a_card():
     """Tested against the documented format, not with Teams."""
     said = f"dfs: {TEXT}"
     cards = [
-        alert_sending.webhook_content(f"https://{host}/workflows/1/triggers", said, is_good=False, cluster="home")
+        alert_delivery.webhook_content(f"https://{host}/workflows/1/triggers", said, is_good=False, cluster="home")
         for host in (
             "prod-01.westeurope.logic.azure.com:443",
             "default0a1b.c2.environment.api.powerplatform.com:443",
@@ -154,7 +154,7 @@ def test_a_workflow_of_teams_gets_a_card():
 
 def test_slack_mattermost_and_discord_find_their_fields_and_google_chat_gets_none_that_it_refuses():
     """Slack takes `attachments` for its own, so only Teams gets a card."""
-    sent = alert_sending.webhook_content("https://hooks.slack.com/services/1", TEXT, is_good=True, cluster="home")
+    sent = alert_delivery.webhook_content("https://hooks.slack.com/services/1", TEXT, is_good=True, cluster="home")
     assert sent == {"text": TEXT, "content": TEXT, "cluster": "home", "good": True}
     address = "https://chat.googleapis.com/v1/spaces/1/messages?key=2&token=3"
-    assert alert_sending.webhook_content(address, TEXT, is_good=True, cluster="home") == {"text": TEXT}
+    assert alert_delivery.webhook_content(address, TEXT, is_good=True, cluster="home") == {"text": TEXT}

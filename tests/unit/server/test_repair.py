@@ -10,8 +10,8 @@ from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.errors import InvalidInput, KeyNotFound, NotFound, StoreError, VersionNotFound
 from dfs_core.limits import GIB, MIB
 from dfs_core.model.ids import Address
-from dfs_core.server.upkeep import healing
-from dfs_core.store.disk import DiskReserve
+from dfs_core.server.maintenance import chunk_service
+from dfs_core.store.durable_io import DiskReserve
 from tests.world import CHUNK, answer_when, recorded, status_when, until
 
 from ..client.conftest import Watcher
@@ -209,7 +209,7 @@ async def test_missing_space_is_told_until_there_is_enough_again(own_world, monk
         await until(lambda: len(looks) > seen + 1)
         return (await client.status()).alarms
 
-    monkeypatch.setattr(healing, "LOOK_S", 0.01)
+    monkeypatch.setattr(chunk_service, "LOOK_S", 0.01)
     monkeypatch.setattr(DiskReserve, "adjust", adjust)
     watcher = own_world.node.events.subscribe()
     assert await after_a_look() == []

@@ -21,7 +21,7 @@ from dfs_core.errors import InvalidInput, NotFound, Refused
 from dfs_core.limits import BAN_S_MAX, GIB
 from dfs_core.server.api import status as status_module
 from dfs_core.server.api.status import WATCH_INTERVAL_S_MIN, comparable
-from dfs_core.server.joining import join
+from dfs_core.server.cluster_join import join
 from tests.world import CHUNK, recorded, status_when, until
 
 GONE = PeerLost("ab", "gone")

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from dfs_core.store.disk import Disk
+from dfs_core.store.durable_io import Disk
 
 
 def file_of(folder, address):

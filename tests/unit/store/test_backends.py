@@ -5,7 +5,7 @@ import pytest
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.limits import GIB, MIB
 from dfs_core.store.base import reserve_bytes
-from dfs_core.store.chunk_folder import FileChunkStore
+from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.memory import MemoryChunkStore
 from dfs_core.store.open import open_store
 

@@ -10,13 +10,13 @@ import pytest
 
 from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError
 from dfs_core.model.ids import Address, ClusterId, NodeId
-from dfs_core.store import chunk_folder
-from dfs_core.store.chunk_folder import FileChunkStore
-from dfs_core.store.disk import Disk
-from dfs_core.store.folder import DataFolder, Marker
-from dfs_core.store.held_index import HELD_NAME, HeldIndex
-from dfs_core.store.hold import HoldingStore
-from dfs_core.store.past import open_past
+from dfs_core.store import local_backend
+from dfs_core.store.data_dir import DataFolder, Marker
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
+from dfs_core.store.durable_io import Disk
+from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.vault_reader import open_past
 from tests.support.clock import ManualClock
 from tests.support.damaged_files import away, damage
 from tests.support.odd_files import KINDS, make_odd
@@ -229,7 +229,7 @@ async def test_a_disk_that_was_away_has_all_its_chunks(tmp_path, monkeypatch, pa
 
 
 async def test_the_log_says_once_why_no_space_is_given_back(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(chunk_folder, "RETRY_S", 0.0)
+    monkeypatch.setattr(local_backend, "RETRY_S", 0.0)
     disk = StickyDisk(errno.ENOSPC)
     store = await filled(tmp_path, packed_bytes=100, disk=disk)
     disk.path = str(packs_in(tmp_path)[0])

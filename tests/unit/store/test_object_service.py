@@ -9,10 +9,11 @@ import pytest
 
 from dfs_core.errors import ConfigError, StoreError
 from dfs_core.model.ids import Address
-from dfs_core.store import object_place, object_service, objects
-from dfs_core.store.object_place import AT_ONCE, ObjectPlace
+from dfs_core.store import object_backend as objects
+from dfs_core.store import object_service, object_url
+from dfs_core.store.object_backend import OWNER_NAME, claim
 from dfs_core.store.object_service import ServiceObjects
-from dfs_core.store.objects import OWNER_NAME, claim
+from dfs_core.store.object_url import AT_ONCE, ObjectPlace
 from tests.support.object_service import serving
 from tests.support.objects import NODE, opened
 from tests.world import until
@@ -22,7 +23,7 @@ TEA = Address.of(b"tea")
 
 @pytest.fixture
 def service(monkeypatch):
-    monkeypatch.setattr(object_place, "RETRIES", 0)
+    monkeypatch.setattr(object_url, "RETRIES", 0)
     with serving() as service:
         yield service
 
@@ -116,7 +117,7 @@ async def test_fewer_uploads_run_at_once_on_a_slow_line(service, tmp_path, monke
     ],
 )
 async def test_the_advice_names_the_cause(service, tmp_path, monkeypatch, answer, advice):
-    monkeypatch.setattr(object_place, "UPLOAD_S", 0.2)
+    monkeypatch.setattr(object_url, "UPLOAD_S", 0.2)
     store = await opened(service.address, tmp_path)
     service.rule = lambda request: answer or time.sleep(0.5)
     with pytest.raises(StoreError, match=advice) as raised:
@@ -126,14 +127,14 @@ async def test_the_advice_names_the_cause(service, tmp_path, monkeypatch, answer
 
 
 def test_a_library_that_is_too_old_is_named(tmp_path, monkeypatch):
-    monkeypatch.setattr(object_place, "version", lambda name: "0.10.1")
+    monkeypatch.setattr(object_url, "version", lambda name: "0.10.1")
     with pytest.raises(ConfigError, match=r"obstore 0\.11 or newer, and 0\.10\.1"):
         ObjectPlace.parse("s3://bucket/a").check_library()
 
     def missing(name: str) -> str:
         raise metadata.PackageNotFoundError(name)
 
-    monkeypatch.setattr(object_place, "version", missing)
+    monkeypatch.setattr(object_url, "version", missing)
     with pytest.raises(ConfigError, match="pip install"):
         ObjectPlace.parse("s3://bucket/a").check_library()
     (tmp_path / OWNER_NAME).touch()

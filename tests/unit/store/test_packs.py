@@ -12,10 +12,10 @@ from dfs_core.errors import ChunkCorrupt, ChunkNotFound, StoreError, StoreFull
 from dfs_core.limits import KIB, MIB, PACKED_BYTES_MAX
 from dfs_core.model.ids import Address, ClusterId, NodeId
 from dfs_core.store import pack_deletions, packs
-from dfs_core.store.chunk_folder import FileChunkStore
-from dfs_core.store.disk import Disk
+from dfs_core.store.data_dir import PACKED, PLAIN, DataFolder, Marker
 from dfs_core.store.downgrade import downgrade
-from dfs_core.store.folder import PACKED, PLAIN, DataFolder, Marker
+from dfs_core.store.durable_io import Disk
+from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.pack_format import RECORD_BYTES
 from tests.support.chunks_on_disk import chunks_on_disk
 from tests.support.crash_disk import RecordingDisk

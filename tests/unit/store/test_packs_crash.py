@@ -12,7 +12,7 @@ import pytest
 
 from dfs_core.limits import PACKED_BYTES_MAX
 from dfs_core.store import pack_deletions, packs
-from dfs_core.store.chunk_folder import FileChunkStore
+from dfs_core.store.local_backend import FileChunkStore
 from dfs_core.store.pack_format import RECORD_BYTES
 from dfs_core.store.pack_index import PackIndex
 from tests.support.crash_disk import RecordingDisk, states_after

@@ -4,7 +4,7 @@ import asyncio
 
 import uvloop
 
-UNDER_BOTH_LOOPS = {"test_wire.py"}
+UNDER_BOTH_LOOPS = {"test_sockets.py"}
 
 
 def pytest_asyncio_loop_factories(config, item):

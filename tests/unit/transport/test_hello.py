@@ -11,7 +11,7 @@ from dfs_core.errors import HelloRefused, RemoteProtocolError
 from dfs_core.limits import FRAME_BYTES_MAX, HELLO_BYTES_MAX, MESSAGE_BYTES_MAX, REQUESTS_PER_LINK_MAX
 from dfs_core.transport.hello import PROTOCOL_MAX, PROTOCOL_MIN, Hello, HelloFacts, agree, decode_hello, encode_hello
 
-from .talk import hello
+from .connection_pair import hello
 
 
 def test_a_hello_round_trips_with_all_its_fields():

@@ -35,7 +35,7 @@ from dfs_core.transport.protocol import (
 )
 from tests.support.frames import FrameDecoder
 
-from .talk import WHOLE, Pair, give, hello, said
+from .connection_pair import WHOLE, Pair, give, hello, said
 
 COMPACT = CODECS["compact"]
 STEPS = pytest.mark.parametrize("step", [WHOLE, 4096, 7, 1])

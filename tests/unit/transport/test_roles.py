@@ -2,10 +2,10 @@
 
 import pytest
 
+from dfs_core.encoding.admin_messages import RotateSecret
 from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.message import CLIENTS
 from dfs_core.encoding.messages import ALL_MESSAGES, RAFT_MESSAGES, senders_of, tag_of
-from dfs_core.encoding.upkeep_messages import RotateSecret
 from dfs_core.transport.roles import refusal
 
 CHUNKS = {"store_chunk", "store_chunks", "fetch_chunk", "fetch_chunks", "ask_chunks", "check_chunk", "confirm_chunks"}

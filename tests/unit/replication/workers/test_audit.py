@@ -4,8 +4,8 @@ from itertools import pairwise
 
 import pytest
 
+from dfs_core.encoding.admin_messages import Repair
 from dfs_core.encoding.peer_messages import AskBucket, AskInventory, OweChunks, ReleaseChunks
-from dfs_core.encoding.upkeep_messages import Repair
 from dfs_core.errors import NotLeader, PeerUnreachable
 from dfs_core.limits import OWE_CHUNKS_MAX
 from dfs_core.model.health import RepairAdvice

@@ -18,10 +18,10 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import KEEPS_ON_VAULTS, LEVEL, Layout
 from dfs_core.model.liveness import HELD_FACTOR
 from dfs_core.model.member import Member, State
-from dfs_core.replication.log.levels import LOOK_S, PATIENCE_S, Levels
+from dfs_core.replication.log.feature_level import LOOK_S, PATIENCE_S, Levels
 from dfs_core.replication.log.members import MemberList, known_members
-from dfs_core.replication.workers.absence import Absence
-from dfs_core.replication.workers.level import LevelUpkeep, copies_on_vaults
+from dfs_core.replication.workers.feature_level import LevelUpkeep, copies_on_vaults
+from dfs_core.replication.workers.mark_out import MarkOutWorker
 from tests.support.clock import ManualClock
 from tests.support.context import context
 
@@ -47,7 +47,7 @@ class Bench:
         for number in range(2, count + 1):
             self.tells(number)
         known = {"members": self.members, "reports": self.reports, "clock": self.clock}
-        self.absence = Absence(context(node=node_id(1), consensus=self, catalog=self, peers=self, **known))
+        self.absence = MarkOutWorker(context(node=node_id(1), consensus=self, catalog=self, peers=self, **known))
 
     def cluster(self):
         return ClusterFacts(b"c" * 16, node_id(1).digest, 1, 3, 1 << 20, self.settings, 0)

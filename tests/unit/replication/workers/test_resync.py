@@ -10,15 +10,15 @@ from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemotePro
 from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX
 from dfs_core.model.ids import Address
 from dfs_core.replication.workers import resync as owed_module
-from dfs_core.replication.workers.resync import Owed, work_off
-from dfs_core.replication.workers.worker import Figures, Runner
-from dfs_core.store.chunk_folder import FileChunkStore
-from dfs_core.store.state import Item, ResyncQueue
+from dfs_core.replication.workers.resync import PendingCopies, work_off
+from dfs_core.replication.workers.worker import Runner, WorkerStats
+from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.node_state import Item, ResyncQueue
 from tests.support.context import context
 from tests.world import until
 
 from ..chunk_world import cancel, node_id, settle
-from .repairing import Cluster
+from .repair_world import Cluster
 
 ME, OTHER, THIRD = node_id(1), node_id(2), node_id(3)
 TEA = Address.of(b"tea")
@@ -106,7 +106,7 @@ async def test_tasks_that_a_full_disk_could_not_save_are_retried(bench, monkeypa
     with monkeypatch.context() as patched:
         patched.setattr(ResyncQueue, write, Mock(side_effect=StoreFull("no room")))
         with pytest.raises(StoreFull):
-            await work_off(items, bench.owed, bench.me.mover, Figures())
+            await work_off(items, bench.owed, bench.me.mover, WorkerStats())
     left = await bench.owed.take(8, 0, 2)
     assert (TEA, THIRD) in left
     assert len(left) == (2 if write == "done" else 1)
@@ -300,7 +300,9 @@ async def test_after_a_start_all_tasks_are_due(cluster, owed):
     owed.owe(TEA, OTHER)
     (item,) = await due(owed)
     await owed.failed(item, "it is on no reachable node", owed.returns)
-    anew = Owed(context(node=ME, clock=cluster.clock), ResyncQueue(cluster.nodes[ME].state), lambda length: None)
+    anew = PendingCopies(
+        context(node=ME, clock=cluster.clock), ResyncQueue(cluster.nodes[ME].state), lambda length: None
+    )
     assert await due(anew) == [item]
 
 

@@ -9,8 +9,8 @@ from dfs_core.errors import StoreError
 from dfs_core.model.ids import BUCKET_COUNT, EMPTY, Address, BucketSum
 from dfs_core.replication.workers.scrub import LATE, PAGE, SAVE_S, Scrub
 from dfs_core.store.base import Usage
-from dfs_core.store.held_index import HELD_NAME, HeldIndex
-from dfs_core.store.hold import HoldingStore
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex
 from dfs_core.store.memory import MemoryChunkStore
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context

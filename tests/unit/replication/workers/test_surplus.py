@@ -15,7 +15,7 @@ from dfs_core.replication.workers import resync
 from dfs_core.replication.workers.resync import PATIENCE_S, Surplus
 from dfs_core.server import peer_api
 
-from .repairing import Cluster, nothing_happens
+from .repair_world import Cluster, nothing_happens
 
 TEA = Address.of(b"tea")
 

@@ -7,7 +7,15 @@ from unittest.mock import Mock
 import pytest
 
 from dfs_core.errors import InvalidInput, NoMajority, StoreFull
-from dfs_core.replication.workers.worker import ERROR_REST_S_MAX, PACE_MAX, REST_S_MAX, Crew, Figures, Hours, Runner
+from dfs_core.replication.workers.worker import (
+    ERROR_REST_S_MAX,
+    PACE_MAX,
+    REST_S_MAX,
+    Hours,
+    Runner,
+    WorkerPool,
+    WorkerStats,
+)
 from tests.support.clock import ManualClock
 from tests.support.context import Heard, context
 from tests.world import until
@@ -26,7 +34,7 @@ class Diligent:
 
     def __init__(self, clock, name="diligent"):
         self.name = name
-        self.figures = Figures()
+        self.figures = WorkerStats()
         self.work: list[float | Exception] = []
         self.stepped = 0
         self._wake, self._clock = asyncio.Event(), clock
@@ -197,7 +205,7 @@ class CrewBench:
         self.state, self.clock = KeptInMemory(), ManualClock()
         self.events = Heard()
         self.first, self.second = Diligent(self.clock, "first"), Diligent(self.clock, "second")
-        self.crew = Crew(context(clock=self.clock, events=self.events), self.state)
+        self.crew = WorkerPool(context(clock=self.clock, events=self.events), self.state)
         self.crew.add(self.first)
         self.crew.add(self.second, pace=7.0)
         self.running = asyncio.create_task(self.crew.run())

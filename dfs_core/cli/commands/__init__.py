@@ -1,0 +1,1 @@
+"""The commands of `dfs-core`. `cli/main.py` maps each command to its module."""

@@ -1,0 +1,78 @@
+"""`dfs-core check`: whether a folder has the same contents as the store."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from dfs_core.cli.commands.du_diff import SIGNS
+from dfs_core.cli.options import KEY, PATH, exclude_options, json_option, links_option, node_options
+from dfs_core.cli.output import STALE, out_json
+from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.run import PART, Where, exit_code_of_all, with_client
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client import Client, FileUnusable, Found, root_of
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.folders.check import Mismatch, check_folder
+from dfs_core.client.tree import Walked
+from dfs_core.util.format import counted, escaped, format_size
+
+
+@click.command()
+@click.argument("folder", type=PATH)
+@click.argument("key", type=KEY)
+@links_option("compare")
+@exclude_options
+@json_option
+@node_options
+def check(
+    folder: Path,
+    key: str,
+    links: str,
+    excluded: Excluded,
+    as_json: bool,
+    where: Where,
+) -> int:
+    """Read all files in FOLDER and compare their contents with the store below KEY/. Nothing is changed.
+
+    Listed are files that are only in FOLDER (+), only in the store (-) or have another content (M). The exit code is 1
+    if there are any. Permissions and times are not compared. Files are left out as by 'store -r'.
+    """
+    how = Walked(keep_links=links == "keep", excluded=excluded)
+    report = CheckReport(as_json=as_json)
+
+    async def compare(client: Client) -> int:
+        root = root_of(folder, key=key, recursive=True)
+        if not root.folder:
+            raise FileUnusable(root.path, "is not a folder")
+        with ProgressBar(f"comparing {escaped(root.path)}") as report.bar:
+            stale = await check_folder(client, root, report, how)
+        if stale:
+            say(STALE)
+        different = counted(report.unlike_count, "difference")
+        say(f"{different}; {counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})")
+        return exit_code_of_all(report.errors) or (PART if report.unlike_count else 0)
+
+    return with_client(where, compare)
+
+
+class CheckReport(Report):
+    """Prints differences as they are found."""
+
+    def __init__(self, *, as_json: bool) -> None:
+        super().__init__("comparing")
+        self.same_count = self.unlike_count = self.bytes = 0
+        self._as_json = as_json
+
+    def same(self, found: Found) -> None:
+        self.same_count += 1
+        self.bytes += found.facts.st_size
+        self.bar.moved(found.facts.st_size)
+
+    def unlike(self, difference: Mismatch) -> None:
+        self.unlike_count += 1
+        if self._as_json:
+            out_json(difference)
+        else:
+            out(f"{SIGNS[difference.kind]} {printable(difference.path or difference.key)}")

@@ -1,0 +1,203 @@
+"""`dfs-core du`, `diff` and `ls --folders`: the sizes of folders, and what changed in them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+import click
+
+from dfs_core.cli.advice import note_expiry, nothing_then, say_none
+from dfs_core.cli.options import KEY, MOMENT, WholeNumber, at_option, json_option, node_options, with_node
+from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.run import Where, with_client
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client import Client, FolderTotal, KeyChange, KeyEntry, KeyNotFound
+from dfs_core.model.ids import spellings
+from dfs_core.util.format import format_size, format_wall
+
+
+def _prefix(folder: str) -> str:
+    return f"{folder.rstrip('/')}/" if folder.strip("/") else ""
+
+
+async def list_level(client: Client, folder: str, at: datetime | None, *, as_json: bool) -> int:
+    """Print the files and folders that are directly in a folder, by name."""
+    await note_expiry(client, at)
+    summed = await client.folder_totals(folder, at=at)
+    if summed.stale:
+        say(STALE)
+    totals = {one.folder: one for one in summed.totals}
+    titles, after, prefix = ("FILES", "SIZE", "STORED", "KEY"), "", _prefix(folder)
+    while True:
+        page = await client.list_level(prefix, after=after, at=at)
+        files = {entry.key: entry for entry in page.entries}
+        names = sorted([*files, *(name for name in page.folders if name in totals)], key=str.encode)
+        found = [files.get(name) or totals[name] for name in names]
+        if prefix and not (found or after or page.after):
+            await say_none(client, prefix, at)
+        elif as_json:
+            out_json(*found)
+        elif found:
+            out_table(titles, map(_row, found), right=frozenset((0, 1)))
+            titles = ("", "", "", "")
+        if not (after := page.after):
+            return 0
+
+
+def _row(one: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
+    if isinstance(one, FolderTotal):
+        return f"{one.files:,}", format_size(one.bytes), "", one.folder
+    return "", format_size(one.size), format_wall(one.stored_ms), one.key
+
+
+@click.command()
+@click.argument("key", default="", type=KEY)
+@click.option("--depth", type=WholeNumber(0), default=1, show_default=True, help="Levels of folders to show.")
+@at_option
+@json_option
+@with_node
+async def du(client: Client, key: str, depth: int, at: datetime | None, as_json: bool) -> None:
+    """Show the folder KEY (without one: everything) and the folders in it by size, the largest first.
+
+    A folder's size includes all that is further down, but neither older versions nor copies.
+    """
+    await note_expiry(client, at)
+    found = await _sizes(client, _prefix(key), depth, at)
+    found.sort(key=lambda one: (-one.bytes, one.folder))
+    if as_json:
+        out_json(*found)
+        return
+    rows = ((format_size(one.bytes), f"{one.files:,}", one.folder or "(everything)") for one in found)
+    out_table(("SIZE", "FILES", "FOLDER"), rows, right=frozenset((0, 1)))
+
+
+async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> list[FolderTotal]:
+    """The totals of a folder and of those up to `depth` levels below it. KeyNotFound: there is no such folder."""
+    summed = await client.folder_totals(top, at=at)
+    if summed.stale:
+        say(STALE)
+    if top and not summed.totals:
+        raise nothing_then(top) if at else KeyNotFound(top.rstrip("/"))
+    parts = summed.totals
+    # The store may spell the folder in the other Unicode normal form.
+    top = next((one for one in spellings(top) if parts and parts[0].folder.startswith(one)), top)
+    found = [FolderTotal(top, sum(one.files for one in parts), sum(one.bytes for one in parts))]
+    level = [one for one in parts if one.folder != top]
+    while depth and level:
+        found += level
+        depth -= 1
+        above, level = level if depth else [], []
+        for folder in above:
+            parts = (await client.folder_totals(folder.folder, at=at)).totals
+            level += [one for one in parts if one.folder != folder.folder]
+    return found
+
+
+class Difference(NamedTuple):
+    """A changed key. `kind`: added, changed, removed or renamed; `old_key`: the former name of a renamed file."""
+
+    kind: str
+    key: str
+    before: KeyEntry | None
+    now: KeyEntry | None
+    old_key: str = ""
+
+
+@click.command()
+@click.argument("key", type=KEY)
+@click.option("--from", "since", metavar="MOMENT", type=MOMENT, required=True, help="As for 'dfs-core ls --at'.")
+@click.option("--to", "until", metavar="MOMENT", type=MOMENT, help="Default: now.")
+@json_option
+@node_options
+def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where: Where) -> int:
+    """List what was added (+), changed (M), removed (-) or renamed (R) in the folder KEY between two moments.
+
+    KEY can also be a file, and '' means everything. Files with another content or other permissions count as
+    changed. The exit code is 0 whether there are differences or not.
+    """
+    if until is not None and until < since:
+        raise click.UsageError("--from is later than --to")
+
+    async def compare(client: Client) -> int:
+        await note_expiry(client, since)
+        found = differences([change async for change in _changes(client, key.rstrip("/"), since, until)])
+        for one in found:
+            if as_json:
+                out_json(KeyChange(one.before, one.now), kind=one.kind, key=one.key, old_key=one.old_key)
+            else:
+                out(f"{SIGNS[one.kind]} {_described(one)}")
+        if not found and key and not await _was_there(client, key.rstrip("/"), {until, None}):
+            await say_none(client, key)
+        elif not as_json:
+            counts = Counter(one.kind for one in found)
+            say(", ".join(f"{counts[kind]:,} {kind}" for kind in SIGNS if counts[kind]) or "no differences")
+        return 0
+
+    return with_client(where, compare)
+
+
+async def _changes(client: Client, key: str, since: datetime, until: datetime | None) -> AsyncIterator[KeyChange]:
+    """The changes of the key itself, then those below it."""
+    first = await client.page_changes(key, since, until, limit=1)
+    if first.stale:
+        say(STALE)
+    for change in first.changes:
+        if _entry(change).key == key:
+            yield change
+    async for change in client.changes(_prefix(key), since, until):
+        yield change
+
+
+async def _was_there(client: Client, key: str, moments: set[datetime | None]) -> bool:
+    """Whether there was such a file or folder at one of the moments. None: now."""
+    for at in moments:
+        file = await client.page_names(key, limit=1, at=at)
+        below = await client.page_names(f"{key}/", limit=1, at=at)
+        if not {*file.names}.isdisjoint(spellings(key)) or below.names or below.after:  # the first may be hidden
+            return True
+    return False
+
+
+SIGNS = {"added": "+", "changed": "M", "removed": "-", "renamed": "R"}
+
+
+def _described(one: Difference) -> str:
+    if one.old_key:
+        return f"{printable(one.old_key)} -> {printable(one.key)}"
+    if one.before is None or one.now is None:
+        return printable(one.key)
+    if one.before.hash == one.now.hash:
+        return f"{printable(one.key)} (permissions)"
+    return f"{printable(one.key)} ({format_size(one.before.size)} -> {format_size(one.now.size)})"
+
+
+def _entry(change: KeyChange) -> KeyEntry:
+    entry = change.now or change.before
+    assert entry is not None
+    return entry
+
+
+def differences(changes: Sequence[KeyChange]) -> list[Difference]:
+    """The changes by kind, in their order. A removed file and an added one with its content count as a renamed one."""
+    gone: dict[str, list[KeyEntry]] = {}
+    for change in changes:
+        if change.now is None and change.before is not None and change.before.size:
+            gone.setdefault(change.before.hash, []).append(change.before)
+    found: list[Difference] = []
+    renamed: set[str] = set()
+    for before, now in ((change.before, change.now) for change in changes):
+        if now is None:
+            assert before is not None
+            found.append(Difference("removed", before.key, before, None))
+        elif before is None and (same := gone.get(now.hash)):
+            old = same.pop(0)
+            renamed.add(old.key)
+            found.append(Difference("renamed", now.key, old, now, old.key))
+        elif before is None:
+            found.append(Difference("added", now.key, None, now))
+        elif not now.hash or (before.hash, before.mode) != (now.hash, now.mode):
+            found.append(Difference("changed", now.key, before, now))
+    return [one for one in found if one.now is not None or one.key not in renamed]

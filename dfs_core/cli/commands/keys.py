@@ -1,0 +1,429 @@
+"""`dfs-core ls`, `find`, `stat`, `rm`, `history` and `restore`: keys and their versions."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from typing import TYPE_CHECKING
+
+import click
+import msgspec
+
+from dfs_core.cli.advice import note_expiry, nothing_then, refuse_folders, say_none, with_advice
+from dfs_core.cli.options import KEY, MOMENT, WholeNumber, at_option, json_option, node_options
+from dfs_core.cli.output import STALE, names_of, out_facts, out_json, out_table
+from dfs_core.cli.progress import Report, decision_of
+from dfs_core.cli.run import Where, exit_code_of_all, with_client
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client.filenames import is_folder_key
+from dfs_core.errors import KeyNotFound, NotFound
+from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.util.format import counted, format_duration, format_size, format_wall, short_id
+
+_DAY_MS = 86_400_000
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from dfs_core.client import Client, FileStored, KeyDetail, KeyEntry
+
+
+@click.command()
+@click.argument("prefix", default="", type=KEY)
+@click.option("-l", "long", is_flag=True, help="Also show copies, size and time of storing.")
+@click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
+@click.option("--folders", is_flag=True, help="One level of the folder PREFIX, with the totals of its folders.")
+@at_option
+@json_option
+@node_options
+def ls(prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, as_json: bool, where: Where) -> int:
+    """List the keys that begin with PREFIX (without one: all), sorted.
+
+    On a terminal, control characters in keys are shown as escapes. Into a pipe, keys are written unchanged.
+    """
+    if long + null + as_json > 1:
+        raise click.UsageError("-l, -0 and --json cannot be combined")
+    if folders and (long or null):
+        raise click.UsageError("--folders cannot be combined with -l or -0")
+    if folders:
+        from dfs_core.cli.commands.du_diff import list_level
+
+        return with_client(where, lambda client: list_level(client, prefix, at, as_json=as_json))
+    if long or as_json:
+        return with_client(where, lambda client: _list(client, prefix, at, as_json=as_json))
+    return with_client(where, lambda client: _list_names(client, prefix, at, "\0" if null else "\n"))
+
+
+async def _list_names(client: Client, prefix: str, at: datetime | None, end: str) -> int:
+    await note_expiry(client, at)
+    page = await client.page_names(prefix, at=at)
+    await _say_notes(client, prefix, at, any_key=bool(page.names), stale=page.stale)
+    while True:
+        if page.names:
+            out(end.join(map(printable, page.names) if sys.stdout.isatty() else page.names), end=end)
+        if not page.after:
+            return 0
+        page = await client.page_names(prefix, page.after, at=at)
+
+
+async def _say_notes(client: Client, prefix: str, at: datetime | None, *, any_key: bool, stale: bool) -> None:
+    if stale:
+        say(STALE)
+    if prefix and not any_key:
+        await say_none(client, prefix, at)
+
+
+async def _list(client: Client, prefix: str, at: datetime | None, *, as_json: bool) -> int:
+    """With all columns of a listing."""
+    await note_expiry(client, at)
+    page = await client.page_keys(prefix, copies=True, hashes=as_json, at=at)
+    await _say_notes(client, prefix, at, any_key=bool(page.entries), stale=page.stale)
+    titles = ("COPIES", "SIZE", "STORED", "KEY")
+    while True:
+        if as_json:
+            for entry in page.entries:
+                out_json(msgspec.structs.replace(entry, attributes={}))  # 'stat' shows them; they may be large
+        else:
+            out_table(titles, (_row(entry) for entry in page.entries), right=frozenset((0, 1)))
+            titles = ("", "", "", "")
+        if not page.after:
+            return 0
+        page = await client.page_keys(prefix, page.after, copies=True, hashes=as_json, at=at)
+
+
+@click.command()
+@click.argument("text", type=KEY)
+@click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
+@json_option
+@node_options
+def find(text: str, null: bool, as_json: bool, where: Where) -> int:
+    """List the keys that contain TEXT, sorted. The letters a to z match in either case.
+
+    The exit code is 0 even if nothing is found.
+    """
+    if null and as_json:
+        raise click.UsageError("-0 and --json cannot be combined")
+
+    async def look(client: Client) -> int:
+        page = await client.page_found(text)
+        if page.stale:
+            say(STALE)
+        if not page.entries:
+            why = ": '*' and '?' are ordinary characters; leave them out" if {"*", "?"}.intersection(text) else ""
+            say(f"no key contains {text!r}{why}")
+        while True:
+            for entry in page.entries:
+                if as_json:
+                    out_json(entry)
+                else:
+                    out(printable(entry.key), end="\0" if null else "\n")
+            if not page.after:
+                return 0
+            page = await client.page_found(text, page.after)
+
+    return with_client(where, look)
+
+
+def _files(keys: Iterable[str]) -> int:
+    """How many keys are files, which listings show, and not entries of folders."""
+    return sum(not is_folder_key(key) for key in keys)
+
+
+def _row(entry: KeyEntry) -> tuple[str, str, str, str]:
+    return (_copies(entry), format_size(entry.size), format_wall(entry.stored_ms), entry.key)
+
+
+def _copies(entry: KeyEntry) -> str:
+    return "?" if entry.copies < 0 else str(entry.copies)
+
+
+@click.command()
+@click.argument("key", type=KEY)
+@click.option("--version", "version", type=WholeNumber(1), help="An older version.")
+@click.option("--chunks", is_flag=True, help="List every chunk with its holders.")
+@json_option
+@node_options
+def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Where) -> int:
+    """Show the details of a key: hash, copies, the nodes that hold it, older versions."""
+    refuse_folders(key)
+
+    async def show(client: Client) -> int:
+        detail = await client.stat(key, version or 0, chunks)
+        if detail.stale:
+            say(STALE)
+        if as_json:
+            out_json(detail)
+        else:
+            _show(detail, await names_of(client))
+        return 0
+
+    return with_client(where, show)
+
+
+def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
+    entry = detail.entry
+    out_facts(
+        [
+            ("key", entry.key),
+            ("size", f"{format_size(entry.size)} ({entry.size:,} bytes)"),
+            ("hash", f"b3:{entry.hash}"),
+            ("version", str(entry.version)),
+            ("stored", f"{format_wall(entry.stored_ms)} by {named(entry.stored_by)}"),
+            ("modified", format_wall(entry.mtime_ns // 1_000_000)),
+            ("mode", f"{entry.mode:04o}" if entry.mode else "not set"),
+            ("chunks", f"{entry.chunks:,}" if entry.chunks else "the file is kept in the catalog"),
+            ("copies", _copies(entry)),
+        ]
+    )
+    if detail.holders or detail.placed:
+        out("")
+        out_table(("NODE", "HOLDS", "SHOULD HOLD"), _holder_rows(detail, named), right=frozenset((1, 2)))
+    if detail.chunks:
+        out("")
+        rows = [
+            (chunk.address, f"{chunk.length:,}", " ".join(named(node) for node in chunk.holders) or "NOBODY")
+            for chunk in detail.chunks
+        ]
+        out_table(("CHUNK", "BYTES", "HOLDERS"), rows, right=frozenset((1,)))
+    if len(detail.history) > 1:
+        out("")
+        older = [
+            (str(past.version), "removed" if past.removed else format_size(past.size), format_wall(past.stored_ms))
+            for past in detail.history
+        ]
+        out_table(("VERSION", "SIZE", "STORED"), older, right=frozenset((0, 1)))
+
+
+def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tuple[str, str, str]]:
+    for node in sorted({*detail.holders, *detail.placed}):
+        yield named(node), str(detail.holders.get(node, 0)), str(detail.placed.get(node, 0))
+
+
+@click.command()
+@click.argument("keys", metavar="KEY...", nargs=-1, required=True, type=KEY)
+@click.option("-r", "recursive", is_flag=True, help="Remove everything below each KEY/, or the file KEY.")
+@click.option("--purge", is_flag=True, help="Also delete their history, permanently; works for removed keys too.")
+@node_options
+def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: Where) -> int:
+    """Remove keys. 'dfs-core restore' undoes it while their history is kept (30 days by default)."""
+    if not recursive:
+        refuse_folders(*keys)
+
+    async def remove(client: Client) -> int:
+        outcome = await decision_of(client, client.remove(keys, prefix=recursive, purge=purge))
+        removed, gone = outcome.removed, outcome.missing
+        if recursive and (files := [key for key in gone if key in keys]):  # not those typed with '/' at the end
+            single = await decision_of(client, client.remove(files, purge=purge))
+            removed = [*removed, *single.removed]
+            gone = [key for key in gone if key not in files or key in single.missing]
+        done = "purged" if purge else "removed"
+        missing = [await with_advice(client, KeyNotFound(key)) for key in gone]
+        for error in missing:
+            say(str(error))
+        if recursive:
+            out(f"{done} {counted(_files(removed), 'key')}")
+        else:
+            for key in removed:
+                out(f"{done} {printable(key)}")
+        return exit_code_of_all(missing)
+
+    return with_client(where, remove)
+
+
+@click.command()
+@click.argument("key", type=KEY)
+@json_option
+@node_options
+def history(key: str, as_json: bool, where: Where) -> int:
+    """List the stored versions of KEY, newest first, also if KEY was removed.
+
+    'dfs-core retrieve KEY --version N' retrieves one of them, 'dfs-core restore KEY --version N' makes it current
+    again. 'dfs-core settings' shows how long versions are kept.
+    """
+    refuse_folders(key)
+
+    async def show(client: Client) -> int:
+        page = await client.page_history(key)
+        if page.stale:
+            say(STALE)
+        titles = ("VERSION", "SIZE", "STORED", "BY")
+        named = short_id if as_json else await names_of(client)
+        while True:
+            if as_json:
+                out_json(*page.entries)
+            else:
+                out_table(titles, [_version_row(entry, named) for entry in page.entries], right=frozenset((0, 1)))
+                titles = ("", "", "", "")
+            if not page.before:
+                return 0
+            page = await client.page_history(key, page.before)
+
+    return with_client(where, show)
+
+
+def _version_row(entry: KeyEntry, named: Callable[[str], str]) -> tuple[str, str, str, str]:
+    size = "removed" if entry.removed else format_size(entry.size)
+    return (str(entry.version), size, format_wall(entry.stored_ms), named(entry.stored_by))
+
+
+@click.command()
+@click.argument("key", type=KEY)
+@click.option(
+    "--version",
+    "version",
+    type=WholeNumber(1),
+    help=("Version to restore. Default: the last one before the key was removed."),
+)
+@click.option("-r", "recursive", is_flag=True, help="Restore everything that was removed below KEY/.")
+@at_option
+@click.option(
+    "--since",
+    metavar="MOMENT",
+    type=MOMENT,
+    help="With -r: only what was removed within the last 10m, 2h or 3d, or since a time such as 2026-12-01T18:00.",
+)
+@click.option("--delete", is_flag=True, help="With -r and --at: also remove the keys that did not exist then.")
+@click.option("--dry-run", is_flag=True, help="With -r: only list what would be restored.")
+@json_option
+@node_options
+def restore(
+    key: str,
+    version: int | None,
+    recursive: bool,
+    at: datetime | None,
+    since: datetime | None,
+    delete: bool,
+    dry_run: bool,
+    as_json: bool,
+    where: Where,
+) -> int:
+    """Make an older version of KEY current again, or undo its removal.
+
+    This makes a new version, so the replaced one stays in the history. No bytes are copied. 'restore -r KEY' restores
+    what 'rm -r KEY' removed, as far as its history is kept; existing keys are not changed.
+
+    With -r and --at, everything below KEY/ gets the content that it had then. Keys that were added later stay, unless
+    --delete is given.
+
+    Example: dfs-core restore -r Pictures --at 2d
+    """
+    if version is not None and (recursive or at):
+        raise click.UsageError("--version is for one key, and cannot be combined with -r or --at")
+    if not recursive and (dry_run or delete or since):
+        raise click.UsageError("--dry-run, --delete and --since need -r")
+    if recursive and at and since:
+        raise click.UsageError("--at and --since cannot be combined")
+    if delete and not at:
+        raise click.UsageError("--delete needs --at")
+
+    async def bring_back(client: Client) -> int:
+        if recursive and at:
+            return await _restore_state(client, key.rstrip("/"), at, delete=delete, dry_run=dry_run, as_json=as_json)
+        if recursive:
+            return await _restore_removed(client, key.rstrip("/"), since, dry_run=dry_run, as_json=as_json)
+        outcome = await decision_of(client, client.restore(key, version or 0, at=at))
+        if as_json:
+            out_json(outcome)
+        else:
+            out(f"restored {printable(key)}: {format_size(outcome.size)}, now version {outcome.version}")
+        return 0
+
+    return with_client(where, bring_back)
+
+
+class _Restored(Report):
+    """Counts restored keys and reports failures."""
+
+    def __init__(self, as_json: bool) -> None:
+        super().__init__("restoring")
+        self.keys, self._as_json = list[str](), as_json
+
+    def restored(self, outcome: FileStored) -> None:
+        self.keys.append(outcome.key)
+        if self._as_json:
+            out_json(outcome)
+
+
+async def _restore_removed(client: Client, prefix: str, since: datetime | None, *, dry_run: bool, as_json: bool) -> int:
+    from dfs_core.client import removed_below, restore_all  # `ls` starts faster without them
+
+    oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
+
+    async def wanted() -> AsyncIterator[KeyEntry]:
+        async for entry in removed_below(client, prefix):
+            if entry.stored_ms >= oldest_ms:
+                yield entry
+
+    if dry_run:
+        return await _list_wanted(wanted(), as_json=as_json)
+    if since is None:
+        await _note_days(wanted())
+    report = _Restored(as_json)
+    await restore_all(wanted(), report, lambda key: decision_of(client, client.restore(key)))
+    if not report.keys and not report.errors:
+        lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
+        raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
+    if not as_json:
+        out(f"restored {counted(_files(report.keys), 'key')} below {printable(prefix)}/")
+    return exit_code_of_all(report.errors)
+
+
+async def _note_days(removals: AsyncIterator[KeyEntry]) -> None:
+    """Say how to restore only the latest removals, if they were not all made together."""
+    times_ms = [entry.stored_ms async for entry in removals]
+    if times_ms and max(times_ms) - min(times_ms) >= _DAY_MS:
+        first, last = (format_wall(when).partition(" ")[0] for when in (min(times_ms), max(times_ms)))
+        say(f"restoring what was removed or renamed from {first} to {last}; '--since {last}' restores only the latest")
+
+
+async def _list_wanted(wanted: AsyncIterator[KeyEntry], *, as_json: bool) -> int:
+    count = 0
+    async for entry in wanted:
+        count += not is_folder_key(entry.key)
+        if as_json:
+            out_json(entry)
+        elif not is_folder_key(entry.key):
+            done = "removed" if entry.removed else "version of"
+            out(f"{printable(entry.key)}: {done} {format_wall(entry.stored_ms)}")
+    say(f"{counted(count, 'key')} would be restored; nothing was changed")
+    return 0
+
+
+async def _restore_state(
+    client: Client, prefix: str, at: datetime, *, delete: bool, dry_run: bool, as_json: bool
+) -> int:
+    """Give a folder the content that it had at a moment."""
+    from dfs_core.client import restore_all
+
+    await note_expiry(client, at)
+    below = f"{prefix}/" if prefix else ""
+    if not (await client.page_names(below, limit=1, at=at)).names:
+        raise nothing_then(below)
+    newer: list[str] = []
+
+    async def wanted() -> AsyncIterator[KeyEntry]:
+        async for change in client.changes(below, at, folders=True):
+            before, now = change.before, change.now
+            if before is None and now is not None:
+                newer.append(now.key)
+            elif before is not None and not (now and _is_same(before, now)):
+                yield before
+
+    if dry_run:
+        await _list_wanted(wanted(), as_json=as_json)
+        say(f"{counted(_files(newer), 'newer key')} would {'be removed' if delete else 'stay'}")
+        return 0
+    report = _Restored(as_json)
+    await restore_all(wanted(), report, lambda key: decision_of(client, client.restore(key, at=at)))
+    for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
+        await decision_of(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
+    if not as_json:
+        out(f"restored {counted(_files(report.keys), 'key')} below {printable(below)}")
+        if newer:
+            out(f"{'removed' if delete else 'left'} {counted(_files(newer), 'newer key')}")
+    return exit_code_of_all(report.errors)
+
+
+def _is_same(one: KeyEntry, other: KeyEntry) -> bool:
+    return bool(one.hash) and (one.hash, one.mode, one.mtime_ns) == (other.hash, other.mode, other.mtime_ns)

@@ -1,0 +1,137 @@
+"""`dfs-core local`: a cluster of several real nodes on this machine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from dfs_core.cli.options import CAPACITY, PATH, PLACE, WholeNumber, json_option
+from dfs_core.cli.output import out_json, out_table
+from dfs_core.cli.run import run_async
+from dfs_core.cli.terminal import out, say
+from dfs_core.errors import InvalidInput
+from dfs_core.local import NODES_DEFAULT, LocalCluster, LocalNode, NodeWish
+from dfs_core.local.cluster import SHEET_NAME
+from dfs_core.local.state import PORT_MAX, PORT_MIN
+from dfs_core.paths import own_node
+from dfs_core.util.format import shell_word, short_id
+
+root_option = click.option("--root", metavar="DIR", type=PATH, help="Folder of the cluster. Default: below DFS_HOME.")
+
+
+@click.group()
+def local() -> None:
+    """Run a cluster of several nodes on this machine, to try dfs out. The dashboard uses the same one.
+
+    The nodes are real and continue to run after the command. Commands without --control or --data-dir use the first one
+    that answers, unless this machine has a node of its own ('dfs-core init', 'dfs-core join').
+    """
+
+
+@local.command()
+@click.option(
+    "--nodes",
+    type=WholeNumber(1, 50),
+    default=NODES_DEFAULT,
+    show_default=True,
+    help=("Least number of nodes that run."),
+)
+@click.option("--base-port", type=WholeNumber(1024, 65000), help="First port. Default: 3000, 7000, 5000.")
+@root_option
+@json_option
+def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> int:
+    """Start the cluster: create missing nodes and start stopped ones.
+
+    If a port is in use, the node gets the next free one.
+    """
+
+    async def start() -> LocalCluster:
+        cluster = LocalCluster(root)
+        await cluster.up(nodes, lambda name, step: say(f"{name}: {step}"), base_port=base_port)
+        return cluster
+
+    fresh = not (LocalCluster(root).root / SHEET_NAME).exists()
+    try:
+        cluster = run_async(start())
+    except KeyboardInterrupt:
+        going = [node.name for node in LocalCluster(root).nodes() if node.pid is not None]
+        if going:
+            named = f" --root {shell_word(str(root))}" if root else ""
+            say(f"{', '.join(going)} already started and keep running; 'dfs-core local down{named}' stops them")
+        raise
+    _show(cluster, as_json)
+    if fresh and not as_json:
+        say(f"the recovery sheet is in {cluster.root / SHEET_NAME}; without it, losing all nodes loses all files")
+    if own_node() is not None:
+        first = shell_word(cluster.nodes()[0].data_dir)
+        say(f"other commands use this machine's own node; for this cluster, add --data-dir {first}")
+    return 0
+
+
+@local.command()
+@click.option("--name", default="", help="Name of the node. Default: the next number (n4).")
+@click.option("--folder", metavar="DIR", type=PLACE, default="", help="Folder of the node. Default: below --root.")
+@click.option("--port", type=WholeNumber(PORT_MIN, PORT_MAX), help="Port of the node. Default: the next free one.")
+@click.option(
+    "--capacity", type=CAPACITY, help=("Space that the node offers, like 500G. Default: nine tenths of the free space.")
+)
+@click.option(
+    "--join",
+    "line",
+    metavar="LINE",
+    help=("Join with this invitation of the same cluster ('-': read it from standard input)."),
+)
+@root_option
+@json_option
+def add(
+    name: str, folder: str, port: int | None, capacity: int | None, line: str | None, root: Path | None, as_json: bool
+) -> int:
+    """Create one more node on this machine, let it join the local cluster, and start it.
+
+    Nothing is changed if a port is in use, a folder is not empty or a name is taken.
+    """
+    from dfs_core.cli.commands.node import typed_invitation
+
+    cluster = LocalCluster(root)
+    invitation = typed_invitation() if line == "-" else line or ""
+    if line is not None and not invitation:
+        raise InvalidInput("no invitation was given; print one with 'dfs-core invite' on a node of the cluster")
+    wish = NodeWish(name, folder, port or 0, capacity or 0, invitation)
+    added = run_async(cluster.add(lambda node, step: say(f"{node}: {step}"), wish))
+    if as_json:
+        out_json(added)
+    else:
+        out(f"{added.name} runs at {added.listen}; its data is in {added.data_dir}")
+    return 0
+
+
+@local.command()
+@root_option
+def down(root: Path | None) -> int:
+    """Stop every node. Their data is kept; 'dfs-core local up' starts them again."""
+    run_async(LocalCluster(root).down(lambda name, step: say(f"{name}: {step}")))
+    return 0
+
+
+@local.command()
+@root_option
+@json_option
+def status(root: Path | None, as_json: bool) -> int:
+    """Show the nodes and whether they run."""
+    _show(LocalCluster(root), as_json)
+    return 0
+
+
+def _show(cluster: LocalCluster, as_json: bool) -> None:
+    nodes = cluster.nodes()
+    if as_json:
+        out_json(*nodes)
+    elif nodes:
+        out_table(("NAME", "STATE", "LISTEN", "NODE", "PID", "DATA"), [_row(node) for node in nodes])
+    else:
+        out(f"no cluster in {cluster.root}; create one with 'dfs-core local up'")
+
+
+def _row(node: LocalNode) -> tuple[str, ...]:
+    return (node.name, node.state, node.listen, short_id(node.node_id), str(node.pid or ""), node.data_dir)

@@ -1,0 +1,115 @@
+"""`dfs-core mv` and `cp`: keys and folders under another name."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from typing import Any
+
+import click
+
+from dfs_core.cli.advice import refuse_folders
+from dfs_core.cli.options import KEY, WholeNumber, node_options
+from dfs_core.cli.progress import decision_of
+from dfs_core.cli.run import Where, exit_code_of_all, with_client
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client import Client, DfsError, FileStored, Problem
+from dfs_core.client.filenames import is_folder_key
+from dfs_core.client.folders.common import OF_ONE_FILE, each, in_flight, pages
+from dfs_core.client.folders.delete_guard import unconfirmed
+from dfs_core.errors import InvalidInput
+from dfs_core.limits import DECISIONS_IN_FLIGHT
+from dfs_core.model.ids import check_key
+from dfs_core.util.format import counted, shell_word
+
+Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # from one key to another
+
+
+@click.command()
+@click.argument("old", type=KEY)
+@click.argument("new", type=KEY)
+@click.option("-r", "recursive", is_flag=True, help="Rename everything below OLD/ to NEW/.")
+@node_options
+def mv(old: str, new: str, recursive: bool, where: Where) -> int:
+    """Rename the key OLD to NEW in one step: readers never see both or neither. NEW/ keeps the last part of OLD.
+
+    With -r, this is done with each file below OLD/. After an interruption, repeat the command.
+    """
+    return with_client(where, lambda client: _transfer(client, client.move, "moved", old, new, recursive=recursive))
+
+
+@click.command()
+@click.argument("old", type=KEY)
+@click.argument("new", type=KEY)
+@click.option("-r", "recursive", is_flag=True, help="Copy everything below OLD/ to NEW/.")
+@click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
+@node_options
+def cp(old: str, new: str, recursive: bool, version: int | None, where: Where) -> int:
+    """Store the content of OLD also under NEW. No bytes are copied. NEW/ keeps the last part of OLD."""
+    if recursive and version:
+        raise click.UsageError("--version is for one key, and cannot be combined with -r")
+
+    def copy(client: Client) -> Awaitable[int]:
+        def one(source: str, target: str) -> Coroutine[Any, Any, FileStored]:
+            return client.copy(source, target, version or 0)
+
+        return _transfer(client, one, "copied", old, new, recursive=recursive)
+
+    return with_client(where, copy)
+
+
+async def _transfer(client: Client, transfer: Transfer, done: str, old: str, new: str, *, recursive: bool) -> int:
+    """Copy or move a key, or a folder. `done`: what happened, in one word."""
+    if not recursive:
+        refuse_folders(old)
+    old = old.rstrip("/")
+    if new.endswith("/"):
+        new += old.rpartition("/")[2]
+    if recursive and (keys := await _keys_below(client, old)):
+        return await _transfer_folder(client, keys, transfer, done, old, new)
+    outcome = await decision_of(client, transfer(old, new))
+    out(f"{done} {printable(old)} to {printable(outcome.key)}")
+    with contextlib.suppress(DfsError):  # it is done, whatever becomes of these questions
+        for replaced in (await client.page_history(outcome.key, outcome.version, 1)).entries:
+            if not replaced.removed:
+                command = f"dfs-core restore {shell_word(outcome.key)} --version {replaced.version}"
+                say(f"this replaced another {outcome.key}, which comes back with: {command}")
+        if (await client.page_keys(f"{outcome.key}/", limit=1)).entries:
+            say(f"there is also a folder {outcome.key}/; with '/' at the end of the target, the file goes into it")
+    return 0
+
+
+async def _keys_below(client: Client, folder: str) -> list[str]:
+    keys: list[str] = []
+    async for page in pages(client, f"{folder}/"):
+        if page.stale:
+            raise await unconfirmed(client)
+        keys += [entry.key for entry in page.entries]
+    return keys
+
+
+async def _transfer_folder(
+    client: Client, keys: Sequence[str], transfer: Transfer, done: str, old: str, new: str
+) -> int:
+    """`keys`: everything below OLD/, listed before the first one is moved."""
+    if f"{old}/".startswith(f"{check_key(new)}/") or new.startswith(f"{old}/"):
+        raise InvalidInput(f"{old!r} and {new!r} are the same folder, or one contains the other")
+    depth = old.count("/") + 1  # the store may spell OLD in another Unicode normal form, of another length
+    there = set(await _keys_below(client, new))
+    files, replaced, errors = 0, 0, list[DfsError]()
+
+    async def one(key: str) -> None:
+        nonlocal files, replaced
+        try:
+            made = await decision_of(client, transfer(key, f"{new}/{key.split('/', depth)[depth]}"))
+            files += not is_folder_key(key)
+            replaced += made.key in there and not is_folder_key(key)
+        except OF_ONE_FILE as error:
+            errors.append(error)
+            say(Problem(key, error).text)
+
+    await in_flight(each(keys), one, DECISIONS_IN_FLIGHT)
+    out(f"{done} {counted(files, 'file')} from {printable(old)}/ to {printable(new)}/")
+    if replaced:
+        say(f"{counted(replaced, 'file')} replaced what had its name; 'dfs-core history KEY' lists older versions")
+    return exit_code_of_all(errors)

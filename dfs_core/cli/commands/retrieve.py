@@ -1,0 +1,265 @@
+"""`dfs-core retrieve` and `cat`: stored files back to disk or to standard output."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from dfs_core.cli.advice import note_expiry, nothing_then, refuse_folders
+from dfs_core.cli.options import KEY, PLACE, RANGE, ByteRange, WholeNumber, at_option, node_options
+from dfs_core.cli.output import STALE
+from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.run import Where, exit_code_of, exit_code_of_all, with_client
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client import Client, IfExists, Place
+from dfs_core.client.connection import lasting
+from dfs_core.client.filenames import file_name
+from dfs_core.errors import FileThere, KeyNotFound, Refused
+from dfs_core.util.format import counted, escaped, format_size
+
+if TYPE_CHECKING:
+    from datetime import datetime
+
+    from dfs_core.client import Retrieved
+
+STDOUT = "-"
+
+RENAMED_SHOWN = 10
+
+WHAT_ELSE = "use --if-exists replace, number or skip to decide otherwise"
+
+
+@click.command()
+@click.argument("name", metavar="KEY|b3:HASH", type=KEY)
+@click.option(
+    "-o",
+    "output",
+    metavar="PATH",
+    type=PLACE,
+    help=("Target; '-' is standard output. Default: the last part of the key, in the current folder."),
+)
+@click.option("-r", "recursive", is_flag=True, help="Write everything below KEY/ to a folder.")
+@click.option("--version", "version", type=WholeNumber(1), help="An older version ('dfs-core history' lists them).")
+@at_option
+@click.option("--range", "part", type=RANGE, help="Bytes A-B (including B), A- or -N (the last N).")
+@click.option(
+    "--if-exists",
+    type=click.Choice([choice.value for choice in IfExists]),
+    help="For an existing file. Default: replace if -o names it, else fail.",
+)
+@node_options
+def retrieve(
+    name: str,
+    output: str | None,
+    recursive: bool,
+    version: int | None,
+    at: datetime | None,
+    part: ByteRange | None,
+    if_exists: str | None,
+    where: Where,
+) -> int:
+    """Retrieve a stored file or, with -r, a folder. A file can also be named by the BLAKE3 of its content.
+
+    A file appears complete and verified, or not at all. If -o names a folder, the file goes into it. To continue an
+    interrupted retrieve, repeat the command.
+
+    An existing file is replaced if -o names it. If its name comes from the key (no -o, a folder, -r), it is kept,
+    and the command fails unless it has the stored content. --if-exists changes this: replace, number (the new file
+    is called NAME-2), skip or fail. Devices and pipes are written to.
+
+    With -r, everything below KEY/ is written to the folder that -o names, which is created if necessary (default: the
+    last part of the key, in the current folder). KEY '' means everything. Repeated, the command retrieves what is
+    missing; with --if-exists replace, it also replaces files with other content, permissions or time. Links that were
+    stored as links are restored as links, except those that lead out of the folder.
+
+    Example: dfs-core retrieve -r Pictures/2024 -o ~/Desktop/holiday
+    """
+    if if_exists and output == STDOUT:
+        raise click.UsageError("--if-exists has no effect with '-o -', which writes no file")
+    _check_one(version, at)
+    if recursive:
+        if version or part or output == STDOUT:
+            raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
+        if output is None and not name.strip("/"):
+            raise click.UsageError("retrieving everything needs a folder: add -o FOLDER")
+        return with_client(where, lambda client: _retrieve_folder(client, name, output, if_exists, at))
+    refuse_folders(name)
+    if output == STDOUT:
+        return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
+    target = _place(name, output, if_exists)
+    return with_client(where, lambda client: _retrieve_file(client, name, target, version or 0, at, part))
+
+
+@click.command()
+@click.argument("name", metavar="KEY|b3:HASH", type=KEY)
+@click.option("--version", "version", type=WholeNumber(1), help="An older version.")
+@at_option
+@click.option("--range", "part", type=RANGE, help="Bytes A-B (including B), A- or -N (the last N).")
+@node_options
+def cat(name: str, version: int | None, at: datetime | None, part: ByteRange | None, where: Where) -> int:
+    """Write a stored file to standard output.
+
+    Errors during the transfer are only known at the end: check the exit code.
+    """
+    _check_one(version, at)
+    refuse_folders(name)
+    return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
+
+
+def _check_one(version: int | None, at: datetime | None) -> None:
+    if version and at:
+        raise click.UsageError("--version and --at cannot be combined")
+
+
+def _place(name: str, output: str | None, if_exists: str | None) -> Place:
+    """Where to write. A file that the user names is replaced; a name that comes from the key may belong to another
+    file.
+    """
+    last = file_name(name.rpartition("/")[2] or name)
+    wanted = IfExists(if_exists) if if_exists else None
+    path = Path(output) if output is not None else Path(last)
+    if output is not None and not (output.endswith("/") or path.is_dir()):
+        return Place(path, wanted or IfExists.REPLACE)
+    path = path / last if output is not None else path
+    from dfs_core.client.local_writer import PossibleNames  # `cat` starts faster without it
+
+    return Place(PossibleNames().of(path) if path.parent.is_dir() else path, wanted or IfExists.FAIL)
+
+
+async def _bounds(client: Client, name: str, version: int, part: ByteRange | None) -> tuple[int, int]:
+    """The range to request, end exclusive, -1 open. For the last N bytes, the file's size is needed first."""
+    if part is None:
+        return 0, -1
+    if not part.last:
+        return part.start, part.end
+    async with client.retrieve_stream(name, version=version, start=0, end=0) as file:
+        return max(0, file.entry.size - part.last), -1
+
+
+async def _retrieve_file(
+    client: Client, name: str, target: Place, version: int, at: datetime | None, part: ByteRange | None
+) -> int:
+    if at:
+        version = (await client.version_at(name, at)).version
+    with ProgressBar(f"retrieving {escaped(name)}") as bar:
+
+        async def retrieve() -> Retrieved:
+            start, end = await _bounds(client, name, version, part)
+            if bar.watched:
+                async with client.retrieve_stream(name, version=version, start=start, end=start) as file:
+                    bar.set_total((file.entry.size if end < 0 else min(end, file.entry.size)) - start)
+            return await client.retrieve_path(
+                name,
+                target.path,
+                version=version,
+                start=start,
+                end=end,
+                progress=bar.at,
+                if_exists=target.if_exists,
+            )
+
+        try:
+            done = await lasting(retrieve)
+        except FileThere as error:
+            say(f"{error}; {WHAT_ELSE}")
+            return exit_code_of(error)
+    numbered = target.if_exists is IfExists.NUMBER  # otherwise print the path as named, not where a link leads
+    path = printable(str(target.path.with_name(done.path.name) if numbered else target.path))
+    key = printable(done.entry.key)
+    if done.skipped:
+        same = target.if_exists is IfExists.FAIL
+        differs = ", with another time or other permissions" if done.differs else ""
+        out(f"{path} already has the content of {key}{differs}" if same else f"skipped {key}: {path} exists")
+    else:
+        resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
+        replaced = ", existing file replaced" if done.replaced else ""
+        out(f"retrieved {key} to {path} ({format_size(done.length)}{resumed}){replaced}")
+    if done.stale:
+        say(STALE)
+    return 0
+
+
+async def _to_stdout(client: Client, name: str, version: int, at: datetime | None, part: ByteRange | None) -> int:
+    if at:
+        version = (await client.version_at(name, at)).version
+    sys.stdout.flush()
+    write = functools.partial(os.write, sys.stdout.fileno())
+    start, end = await _bounds(client, name, version, part)
+    with ProgressBar(f"retrieving {escaped(name)}", beside_data=True) as bar:
+        done = await client.retrieve_into(name, write, version=version, start=start, end=end, progress=bar.at)
+    if done.stale:
+        say(STALE)
+    return 0
+
+
+async def _retrieve_folder(
+    client: Client, name: str, output: str | None, if_exists: str | None, at: datetime | None
+) -> int:
+    from dfs_core.client import retrieve_folder  # `cat` starts faster without it
+    from dfs_core.util.malloc import use_one_heap
+
+    use_one_heap()
+
+    await note_expiry(client, at)
+    prefix = name.rstrip("/")
+    folder = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
+    report = RetrieveReport()
+    wanted = IfExists(if_exists or IfExists.FAIL)
+    try:
+        with ProgressBar(f"retrieving {escaped(prefix) or 'everything'}") as report.bar:
+            if report.bar.watched:
+                with contextlib.suppress(Refused):  # the node is too old
+                    totals = (await client.folder_totals(prefix, at=at)).totals
+                    report.bar.set_total(sum(one.bytes for one in totals))
+            stale = await retrieve_folder(client, prefix, folder, report, if_exists=wanted, keep_same=True, at=at)
+    except KeyNotFound:
+        try:
+            if not prefix:
+                raise
+            return await _retrieve_file(client, name, _place(name, output, if_exists), 0, at, None)
+        except KeyNotFound:
+            if at:
+                raise nothing_then(f"{prefix}/" if prefix else "") from None
+            raise
+    there = f"; {report.there:,} existed already" if report.there else ""
+    if report.differing:
+        there += f", {report.differing:,} of them with another time or other permissions"
+    out(f"retrieved {counted(report.files, 'file')} to {printable(str(folder))} ({format_size(report.bytes)}){there}")
+    for outcome in report.renamed[:RENAMED_SHOWN]:
+        say(
+            f"{outcome.entry.key} was written as {outcome.path}: a folder has its name, or the file system does not"
+            " accept it or takes it for another file's"
+        )
+    if len(report.renamed) > RENAMED_SHOWN:
+        say(f"and {len(report.renamed) - RENAMED_SHOWN:,} more were renamed for the same reason")
+    if stale:
+        say(STALE)
+    if any(isinstance(error, FileThere) for error in report.errors):
+        say(WHAT_ELSE)
+    return exit_code_of_all(report.errors)
+
+
+class RetrieveReport(Report):
+    """Reports what became of each file of a folder."""
+
+    def __init__(self) -> None:
+        super().__init__("retrieving")
+        self.renamed: list[Retrieved] = []
+        self.files = self.bytes = self.there = self.differing = 0
+
+    def retrieved(self, outcome: Retrieved) -> None:
+        if outcome.renamed:
+            self.renamed.append(outcome)
+        if outcome.skipped:
+            self.bar.moved(outcome.entry.size)
+            self.there += 1
+            self.differing += outcome.differs
+            return
+        self.files += 1
+        self.bytes += outcome.length

@@ -1,0 +1,129 @@
+"""`dfs-core settings`: the settings of the cluster."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from dfs_core.advice import ADD_OR_FEWER, advised
+from dfs_core.cli.options import json_option, with_node, yes_option
+from dfs_core.cli.output import STALE, out_json, out_table
+from dfs_core.cli.progress import decision_of
+from dfs_core.cli.terminal import confirmed, out, say
+from dfs_core.client.summary_text import few_nodes
+from dfs_core.errors import InvalidInput
+from dfs_core.limits import COPIES_MAX
+from dfs_core.model.quantities import parse_duration, parse_size
+from dfs_core.util.format import counted, format_size
+
+if TYPE_CHECKING:
+    from dfs_core.client import Client, SettingEntry
+
+
+_RETENTION = {
+    "history_ms": "every version of a key can be restored for this time ('dfs-core history')",
+    "history_versions": "this many newest versions of a key can be restored at any time",
+    "removed_ms": "a removed key can be restored for this time ('dfs-core restore')",
+    "grace_ms": "chunks without references are kept for this time",
+}
+
+
+@click.command()
+@click.argument("name", required=False)
+@click.argument("value", required=False)
+@yes_option
+@json_option
+@with_node
+async def settings(client: Client, name: str | None, value: str | None, yes: bool, as_json: bool) -> None:
+    """Show the settings of the cluster, or one of them; with VALUE, change it on every node.
+
+    A change of 'copies' first shows what it moves. Fewer copies, and shorter times or fewer versions that would delete
+    anything (history_ms, history_versions, removed_ms, grace_ms), need a confirmation, without a terminal --yes. VALUE
+    is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
+    _bytes_s.
+    """
+    if name is not None and value is not None:
+        wanted = _parse(name, value)
+        question = await _question(client, name, wanted)
+        if question and not yes and not confirmed(question):
+            out("not confirmed: nothing was changed")
+            return
+        await decision_of(client, client.change_setting(name, wanted))
+    found = await client.settings()
+    if found.stale:
+        say(STALE)
+    chosen = [setting for setting in found.settings if name in (None, setting.name)]
+    if not chosen:
+        known = ", ".join(setting.name for setting in found.settings)
+        raise InvalidInput(f"unknown setting {name!r}; the settings are {known}")
+    if as_json:
+        out_json(*chosen)
+    elif name is not None:
+        out(_shown(name, chosen[0].value))
+    else:
+        out_table(("SETTING", "VALUE", "DEFAULT", "MEANS"), [_setting_row(setting) for setting in chosen])
+
+
+async def _question(client: Client, name: str, wanted: int) -> str:
+    """The question before a change that deletes data; empty if it deletes none."""
+    if name == "copies" and 1 <= wanted <= COPIES_MAX:
+        return f"Keep only {wanted} of each chunk?" if await _print_effect_of_copies(client, wanted) else ""
+    if name not in _RETENTION:
+        return ""
+    found = await client.settings()
+    before = next((each for each in found.settings if each.name == name), None)
+    if before is None or not before.least <= wanted < before.value:
+        return ""
+    status = await client.status()
+    older = status.versions - status.keys
+    if name == "grace_ms":
+        at_stake = counted(status.pending_free.chunks, "chunk") if status.pending_free.chunks else ""
+    else:
+        at_stake = counted(older, "older version") if older > 0 else ""
+    if not at_stake:
+        return ""
+    say(f"{name} is {_shown(name, before.value)}: {_RETENTION[name]}")
+    return f"Reduce it to {_shown(name, wanted)}? What exceeds this of {at_stake} is deleted soon and permanently."
+
+
+async def _print_effect_of_copies(client: Client, copies: int) -> bool:
+    """Print what another number of copies moves and how much fits then. True: there would be fewer copies."""
+    found = await decision_of(client, client.preview_layout([], copies))
+    if found.copies_before != found.copies_after:
+        say(
+            f"{counted(found.copies_after, 'copy')} instead of {found.copies_before}: {found.moved_chunks:,} new "
+            f"copies, {format_size(found.moved_bytes)}; {format_size(found.usable_after)} fit then, "
+            f"{format_size(found.usable_before)} before"
+        )
+    if found.copies_after < copies:
+        few = f"{few_nodes(found.copies_after)}, so there are {found.copies_after} of {copies}"
+        say(advised(few, ADD_OR_FEWER(copies=found.copies_after)))
+    return found.copies_after < found.copies_before
+
+
+def _setting_row(setting: SettingEntry) -> tuple[str, str, str, str]:
+    name = setting.name
+    return (name, _shown(name, setting.value), _shown(name, setting.default), setting.means)
+
+
+def _parse(name: str, value: str) -> int:
+    """Parse the value of a setting. InvalidInput."""
+    if value.isascii() and value.isdigit():
+        return int(value)
+    if name.endswith("_ms"):
+        return int(parse_duration(value) * 1000)
+    if name.endswith(("_bytes", "_bytes_s")):
+        return parse_size(value)
+    raise InvalidInput(f"{name} must be a whole number, not {value!r}")
+
+
+def _shown(name: str, value: int) -> str:
+    """The value in the largest unit that is exact."""
+    if name.endswith("_ms") and value:
+        for unit_ms, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")):
+            if value % unit_ms == 0:
+                return f"{value // unit_ms:,} {unit}"
+    if name.endswith(("_bytes", "_bytes_s")) and value % 1024 == 0:
+        return format_size(value)
+    return f"{value:,}"

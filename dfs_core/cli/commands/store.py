@@ -1,0 +1,247 @@
+"""`dfs-core store`: files, folders and standard input into the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import stat
+import sys
+from collections.abc import AsyncIterator, Sequence
+from typing import NamedTuple
+
+import click
+
+from dfs_core.cli.options import (
+    KEY,
+    WholeNumber,
+    exclude_options,
+    json_option,
+    links_option,
+    node_options,
+    queue_option,
+)
+from dfs_core.cli.output import out_json
+from dfs_core.cli.progress import ProgressBar, Report
+from dfs_core.cli.run import Where, exit_code_of_all, with_client
+from dfs_core.cli.terminal import out, printable, say
+from dfs_core.client import (
+    Client,
+    FileStored,
+    Found,
+    KeyEntry,
+    Problem,
+    Root,
+    check_distinct,
+    root_of,
+    store_roots,
+    walk,
+)
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.tree import Walked
+from dfs_core.errors import DfsError, FileUnusable
+from dfs_core.util.format import counted, escaped, format_size
+from dfs_core.util.malloc import use_one_heap
+
+STDIN = "-"
+
+_STDIN_BLOCK_BYTES = 1024 * 1024
+
+
+class StoreOptions(NamedTuple):
+    """The options of `store`."""
+
+    key: str
+    prefix: str
+    recursive: bool
+    min_copies: int
+    as_json: bool
+    keep_links: bool = False
+    excluded: Excluded = Excluded()
+
+
+@click.command()
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(allow_dash=True, readable=False))
+@click.option("--key", default="", type=KEY, help="Key to store it under; for one PATH only. Required for '-'.")
+@click.option("--prefix", default="", type=KEY, help="Put keys below PREFIX: PREFIX/NAME.")
+@click.option("-r", "recursive", is_flag=True, help="Store folders with all files in them.")
+@click.option("--min-copies", type=WholeNumber(1, 10), help="Wait for N durable copies of each chunk.")
+@links_option()
+@exclude_options
+@queue_option
+@json_option
+@node_options
+def store(
+    paths: tuple[str, ...],
+    key: str,
+    prefix: str,
+    recursive: bool,
+    min_copies: int | None,
+    links: str,
+    excluded: Excluded,
+    queue: bool,
+    as_json: bool,
+    where: Where,
+) -> int:
+    """Store files, or standard input with PATH '-' and --key.
+
+    The key of a file is its name: photos/a.jpg is stored as 'a.jpg', with --prefix P as 'P/a.jpg'. With -r, files in a
+    folder get the folder's name and their path in it. Storing a key again makes a new version.
+
+    The command returns when every file is on enough disks. With -r, files that are already stored with the same content
+    are skipped: after an interruption, repeat the command. Files that cannot be read are reported and the others
+    stored; the exit code is then not 0. Data of dfs itself in a folder (nodes, secrets, unfinished retrieves) is left
+    out, and so is what a file named .dfsignore excludes in its folder, in the syntax of .gitignore.
+
+    Example: dfs-core store -r ~/Pictures
+    """
+    if excluded != Excluded() and not recursive:
+        raise click.UsageError("--exclude, --include and --exclude-caches are for folders: add -r")
+    if key and prefix:
+        raise click.UsageError("--key and --prefix cannot be combined: --key is the whole key")
+    if key and len(paths) > 1:
+        raise click.UsageError("--key is for one PATH; use --prefix for several")
+    if key.endswith("/") and not recursive:
+        raise click.UsageError(f"--key is for files; to store into a folder, use --prefix {key}")
+    options = StoreOptions(key, prefix, recursive, min_copies or 0, as_json, links == "keep", excluded)
+    for path in paths if queue else ():
+        if path != STDIN and not os.path.lexists(path):
+            raise FileUnusable(path, "no such file or folder")
+    if STDIN in paths:
+        if queue:
+            raise click.UsageError("'-' (standard input) cannot be queued: store a file")
+        if not key:
+            raise click.UsageError("'-' (standard input) needs --key")
+        return with_client(where, lambda client: _store_stdin(client, options))
+    return with_client(where, lambda client: _store_paths(client, paths, options))
+
+
+async def _store_stdin(client: Client, options: StoreOptions) -> int:
+    with ProgressBar(f"storing {escaped(options.key)}") as bar:
+        outcome = await client.store_stream(_read_stdin(), options.key, min_copies=options.min_copies, progress=bar.at)
+    _print_stored(outcome, STDIN, options)
+    return 0
+
+
+async def _read_stdin() -> AsyncIterator[bytes]:
+    """Read standard input in blocks. A pipe is awaited in the event loop, so that Ctrl-C works at once."""
+    descriptor = sys.stdin.fileno()
+    waits = not stat.S_ISREG(os.fstat(descriptor).st_mode)
+    while True:
+        if waits:
+            await _readable(descriptor)
+            block = os.read(descriptor, _STDIN_BLOCK_BYTES)
+        else:
+            block = await asyncio.to_thread(os.read, descriptor, _STDIN_BLOCK_BYTES)
+        if not block:
+            return
+        yield block
+
+
+async def _readable(descriptor: int) -> None:
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
+    try:
+        loop.add_reader(descriptor, ready.set)
+    except PermissionError:  # devices like /dev/null cannot be awaited and never block
+        return
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(descriptor)
+
+
+async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptions) -> int:
+    roots: list[Root] = []
+    report = StoreReport(options)
+    for path in paths:
+        try:
+            root = root_of(
+                path,
+                key=options.key,
+                prefix=options.prefix,
+                recursive=options.recursive,
+                keep_links=options.keep_links,
+            )
+            roots.append(root)
+        except DfsError as error:
+            report.failed(Problem(path, error))
+    check_distinct(roots)
+    use_one_heap()
+    with ProgressBar("storing") as report.bar:
+        counting = asyncio.create_task(_count(roots, report.bar, options.excluded)) if report.bar.watched else None
+        try:
+            await store_roots(
+                client,
+                roots,
+                report,
+                min_copies=options.min_copies,
+                keep_links=options.keep_links,
+                excluded=options.excluded,
+            )
+        finally:
+            if counting is not None:
+                counting.cancel()
+                with contextlib.suppress(asyncio.CancelledError):
+                    await counting
+    report.sum_up(roots)
+    return exit_code_of_all(report.errors)
+
+
+async def _count(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
+    """Count the files and bytes while storing, for the remaining time."""
+    bar.set_total(await asyncio.to_thread(_bytes_of, roots, excluded))
+
+
+def _bytes_of(roots: Sequence[Root], excluded: Excluded) -> int:
+    how = Walked(excluded=excluded)
+    return sum(item.facts.st_size for root in roots for item in walk(root, how) if isinstance(item, Found))
+
+
+class StoreReport(Report):
+    """Reports failures and single files at once, and folders as a sum."""
+
+    def __init__(self, options: StoreOptions) -> None:
+        super().__init__("storing")
+        self._options = options
+        self._files = self._bytes = self._sent = self._unchanged = 0
+        self._left_out: list[str] = []
+
+    def stored(self, found: Found, outcome: FileStored) -> None:
+        if self._options.as_json or not self._options.recursive:
+            _print_stored(outcome, found.path, self._options)
+        self._files += 1
+        self._bytes += outcome.size
+        self._sent += outcome.sent_bytes
+
+    def unchanged(self, found: Found, entry: KeyEntry) -> None:
+        if self._options.as_json:
+            outcome = FileStored(entry.key, entry.version, entry.size, "", entry.chunks, 0, 0, entry.copies)
+            out_json(outcome, path=found.path, unchanged=True)
+        self._unchanged += 1
+
+    def left_out(self, path: str) -> None:
+        self._left_out.append(path)
+
+    def sum_up(self, roots: Sequence[Root]) -> None:
+        """Print the sums for folders."""
+        if self._left_out:
+            more = f" and {len(self._left_out) - 1} more" if len(self._left_out) > 1 else ""
+            say(f"left out because it belongs to dfs itself: {self._left_out[0]}{more}")
+        if self._options.as_json or not self._options.recursive or not roots:
+            return
+        keys = ", ".join(printable(root.key) for root in roots)
+        parts = [f"stored {counted(self._files, 'file')}, {format_size(self._bytes)}, {format_size(self._sent)} sent"]
+        if self._unchanged:
+            parts.append(f"{counted(self._unchanged, 'file')} unchanged")
+        if self.errors:
+            parts.append(f"{counted(len(self.errors), 'file')} not stored")
+        out(f"{keys}: {'; '.join(parts)}")
+
+
+def _print_stored(outcome: FileStored, path: str, options: StoreOptions) -> None:
+    if options.as_json:
+        out_json(outcome, path=path, unchanged=False)
+        return
+    copies = counted(outcome.copies, "copy")
+    out(f"stored {printable(outcome.key)} ({format_size(outcome.size)}, {copies}, version {outcome.version})")

@@ -1,0 +1,224 @@
+"""What `sync` does before it replaces or deletes a file on disk: it makes sure that the content is not lost.
+
+The store keeps replaced and removed versions in its history; a disk keeps nothing. So a file on disk is only replaced
+or deleted if its content is in the history of its key. Otherwise it stays: under its own name where it would be
+deleted, and as a conflict copy where another version needs the name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import platform
+import re
+import stat
+import time
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+
+from dfs_core.client.filenames import CONFLICT_MARK, folders_above, key_part
+from dfs_core.client.folders.change_detection import looks_same
+from dfs_core.client.folders.command_policy import Links
+from dfs_core.client.folders.common import OF_ONE_FILE, content_in_store, content_of, each, in_flight
+from dfs_core.client.folders.plan import Act, Step
+from dfs_core.client.folders.scan import Pair
+from dfs_core.client.folders.state_db import SyncBaseEntry
+from dfs_core.client.folders.sync_run import SyncRun
+from dfs_core.client.local_writer import numbered, other_name, put_new, set_facts, where_supported
+from dfs_core.client.tree import Found, Problem, Walked, is_folder, look
+from dfs_core.encoding.control_messages import KeyEntry
+from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
+from dfs_core.limits import DECISIONS_IN_FLIGHT
+
+_NAME_BYTES_MAX = 255
+_MACHINE_CHARACTERS_MAX = 32
+
+
+async def make_room(run: SyncRun, steps: list[Step]) -> list[Step]:
+    """Find out which files may be replaced, and set the others aside."""
+    replaced: dict[str, os.stat_result] = {}
+    following: list[Step] = []
+
+    async def decide(step: Step) -> None:
+        assert step.pair.found is not None
+        with run.of_one(step.pair.found.path):
+            pair, facts = await asyncio.to_thread(as_now, step.pair)
+            found, entry = pair.found, pair.entry
+            assert found is not None and entry is not None
+            content = await content_of(found) if found.facts.st_size == entry.size else ""
+            if content and content == await content_in_store(run.client, entry):
+                await _touch(run, pair, found, entry)
+                return
+            # A later version than the last common one came from the store, and the record of that was lost.
+            after = None if step.act is Act.RETRIEVE or step.agreed is None else step.agreed.version
+            if (after is None or after > 0) and await is_in_history(run, pair, step.agreed, content, after or 0):
+                if stat.S_ISLNK(facts.st_mode) and not stat.S_ISLNK(entry.mode):
+                    text = "was a link, and is a file now, since another version is stored; its target is unchanged"
+                    run.watcher.noted(found.path, f"{found.path}: {text}")
+                replaced[entry.key] = facts
+                following.append(step._replace(act=Act.RETRIEVE))
+                return
+            copy = await _set_aside(run, pair, found)
+            if copy is not None and run.both:
+                following.append(copy)
+            following.append(Step(Pair(entry.key, None, entry), Act.RETRIEVE))
+
+    def replaces(step: Step) -> bool:
+        pair = step.pair
+        in_doubt = step.act in (Act.RETRIEVE, Act.CONFLICT) and not step.is_folder
+        return in_doubt and pair.found is not None and pair.entry is not None
+
+    await in_flight(each(filter(replaces, steps)), decide)
+    run.on_disk = run.on_disk._replace(replaced=replaced)
+    return [*(step for step in steps if not replaces(step)), *following]
+
+
+async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> None:
+    """Give a file that has the stored content the stored time and permissions."""
+    path = Path(found.path)
+
+    def touch() -> bool:
+        if path.is_symlink() and not stat.S_ISLNK(entry.mode):
+            return False  # it may lead out of the folder
+        with where_supported():
+            if stat.S_ISLNK(entry.mode):
+                os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns), follow_symlinks=False)
+            else:
+                set_facts(path, mode=entry.mode, mtime_ns=entry.mtime_ns)
+        return looks_same(found._replace(facts=path.lstat()), entry)
+
+    if run.dry_run or await asyncio.to_thread(touch):
+        run.done("touch", pair.key, found.path, found.facts.st_size)
+    run.arrive(entry, path)
+
+
+async def _set_aside(run: SyncRun, pair: Pair, found: Found) -> Step | None:
+    """Rename a file that another version replaces, and return the step that stores it."""
+    path = Path(found.path)
+    if run.dry_run:
+        copy = path.with_name(conflict_name(path.name))
+    else:
+        copy = await asyncio.to_thread(set_aside, path)
+    run.done("conflict", pair.key, found.path, found.facts.st_size, str(copy))
+    if run.dry_run:
+        return None
+    key = f"{pair.key.rpartition('/')[0]}/{key_part(copy.name)}"
+    item = await asyncio.to_thread(look, str(copy), key, Walked(run.options.policy.links is Links.KEEP))
+    return Step(Pair(key, item, None), Act.STORE) if isinstance(item, Found) else None
+
+
+async def clear_way(run: SyncRun, steps: list[Step]) -> list[Step]:
+    """Rename files that have the name of a folder that will be created, on either side."""
+    wanted = {above for step in steps if step.act is Act.RETRIEVE for above in folders_above(step.pair.key)}
+    if run.dry_run or not wanted:
+        return steps
+    alone = {step.pair.key: step for step in steps if step.pair.entry is None}
+    copies: list[Step] = []
+    for path, key in await asyncio.to_thread(_files_among, run, wanted - {run.root.key}):
+        there = alone.get(key)
+        with run.of_one(str(path)):
+            if there is None or there.pair.found is None:  # the store has both, so `retrieve -r` writes it like this
+                await asyncio.to_thread(put_new, path, path.with_name(other_name(path.name)))
+            elif (copy := await _set_aside(run, there.pair, there.pair.found)) is not None and run.both:
+                copies.append(copy)
+            run.is_late = True  # the next comparison finds the file under its new name
+    renamed: set[str] = set()
+    if run.both:
+        await in_flight(each(steps), partial(_yield_to_folder, run, renamed), DECISIONS_IN_FLIGHT)
+    return [*(step for step in steps if step.pair.key not in renamed), *copies]
+
+
+async def _yield_to_folder(run: SyncRun, renamed: set[str], step: Step) -> None:
+    """Rename a stored file if a folder on disk has its name, and the store does not have that folder yet."""
+    key, found, entry = step.pair
+    if step.act is not Act.RETRIEVE or found is not None or entry is None or step.is_folder:
+        return
+    path = run.folder / key.removeprefix(f"{run.root.key}/")
+    if run.planner.survivors.are_stored_below(key) or not await asyncio.to_thread(is_folder, path):
+        return
+    copy = path.with_name(conflict_name(path.name))
+    renamed.add(key)
+    try:
+        await run.client.move(key, f"{key.rpartition('/')[0]}/{key_part(copy.name)}", entry.version)
+    except OF_ONE_FILE as error:
+        run.failed(Problem(str(path), error))
+        return
+    run.forgotten.append(key)
+    run.done("conflict", key, str(path), entry.size, str(copy))
+    run.is_late = True
+
+
+def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
+    """Those of these key folders that are files on disk."""
+    found = []
+    for key in sorted(keys):
+        with contextlib.suppress(InvalidInput, OSError):
+            path = run.path(key, replaces_link=True)
+            if not stat.S_ISDIR(path.lstat().st_mode):
+                found.append((path, key))
+    return found
+
+
+def as_now(pair: Pair) -> tuple[Pair, os.stat_result]:
+    """A file with its present attributes, and those of a link that leads to it. It may have changed since the
+    comparison. Blocks. OSError.
+    """
+    found = pair.found
+    assert found is not None
+    path = Path(found.path)
+    facts = path.lstat()
+    followed = stat.S_ISLNK(facts.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
+    return pair._replace(found=found._replace(facts=path.stat() if followed else facts)), facts
+
+
+def is_surely(pair: Pair, agreed: SyncBaseEntry | None) -> bool:
+    """Whether the file on disk is certainly the last common version."""
+    key, found, _ = pair
+    return found is not None and agreed is not None and agreed.is_surely(SyncBaseEntry.of(key, 0, found.facts))
+
+
+async def is_in_history(
+    run: SyncRun, pair: Pair, agreed: SyncBaseEntry | None = None, content: str = "", after: int = 0
+) -> bool:
+    """Whether the content on disk is a version of its key, later than `after`, that can still be retrieved.
+
+    `content`: its hash, if the file was just read.
+    """
+    assert pair.found is not None
+    try:
+        versions = (await run.client.page_history(pair.key, hashes=True)).entries
+    except KeyNotFound:
+        return False
+    kept = [entry for entry in versions if not entry.removed and entry.version > after]
+    if agreed is not None and is_surely(pair, agreed):
+        same = [entry for entry in kept if entry.version == agreed.version]
+    else:
+        same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
+        content = content or await content_of(pair.found) if same else ""
+        same = [entry for entry in same if entry.hash == content]
+    for entry in same:
+        if await run.is_readable(entry):
+            return True
+    return False
+
+
+def set_aside(path: Path) -> Path:
+    """Rename a file to a free name that says when and where it was in conflict. Blocks. FileUnusable."""
+    for copy in numbered(path.with_name(conflict_name(path.name))):
+        try:
+            if put_new(path, copy):
+                return copy
+        except OSError as error:
+            raise FileUnusable(str(path), f"cannot be renamed to {copy.name}: {error.strerror or error}") from error
+    raise AssertionError("there is always another number")
+
+
+def conflict_name(name: str) -> str:
+    """ "letter.txt" → "letter.conflict-20261224-180000-laptop.txt"."""
+    machine = re.sub(r"[^A-Za-z0-9-]", "-", platform.node().partition(".")[0])[:_MACHINE_CHARACTERS_MAX]
+    mark = f"{CONFLICT_MARK}{time.strftime('%Y%m%d-%H%M%S')}{f'-{machine}' if machine else ''}"
+    stem, ending = Path(name).stem, Path(name).suffix
+    room = _NAME_BYTES_MAX - len(mark) - len(os.fsencode(ending)) - len("-99")
+    return f"{os.fsdecode(os.fsencode(stem)[:room])}{mark}{ending}"

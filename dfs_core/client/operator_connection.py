@@ -1,0 +1,148 @@
+"""Connecting as an operator: TLS with the operator's certificate, to a node of the member list.
+
+`dfs-core join` creates the folder with an operator's invitation. A node whose key is not in its member list is refused
+before anything is sent. After each connection, the operator requests a newer list and stores it. An operator who
+reaches only removed members can be deceived (docs/crypto.md).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import ssl
+import stat
+from functools import partial
+from pathlib import Path
+
+from dfs_core.client.connection import first_link
+from dfs_core.crypto.identity import Identity
+from dfs_core.encoding.operator_record import OPERATOR_NAME, OperatorRecord, decode_operator, encode_operator
+from dfs_core.encoding.peer_messages import AskMembers, MembersKnown
+from dfs_core.errors import ConfigError, DfsError, NotAdmitted, PeerUnreachable
+from dfs_core.model.ids import NodeId
+from dfs_core.model.incarnation import REFUSED
+from dfs_core.model.member import split_host_port
+from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.link import Link, connect_tls
+from dfs_core.transport.protocol import Timing
+from dfs_core.transport.tls import client_context
+
+IDENTITY_PATH = Path("identity") / "node.pem"
+NODE_ROLES = ("full", "vault")
+
+
+class Operator:
+    """An operator's folder. `dial` opens links, which the caller closes."""
+
+    def __init__(self, folder: Path, identity: Identity, record: OperatorRecord) -> None:
+        self._folder, self._identity, self._record = folder, identity, record
+
+    @classmethod
+    def load(cls, folder: Path) -> Operator:
+        """Read the folder. Blocks. ConfigError: it is not an operator's folder, is damaged, or other users can read its
+        key.
+        """
+        key = folder / IDENTITY_PATH
+        try:
+            record = decode_operator((folder / OPERATOR_NAME).read_bytes())
+            with key.open("rb") as file:
+                if stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
+                    raise ConfigError(f"{key} may be read by other users: run 'chmod 600 {key}'")
+                return cls(folder, Identity.from_pem(file.read()), record)
+        except OSError as error:
+            raise ConfigError(
+                f"{folder} is not an operator's folder ({error.strerror or error}): make one with 'dfs-core join'"
+                " and a line from 'dfs-core invite --role operator'"
+            ) from error
+
+    @property
+    def members(self) -> MembersKnown:
+        """The newest known member list."""
+        return self._record.members
+
+    def addresses(self) -> list[str]:
+        """The known addresses of nodes, best first."""
+        listed = [
+            address
+            for member in self.members.members
+            if member.role in NODE_ROLES and member.state != "removed"
+            for address in member.addresses
+        ]
+        return list(dict.fromkeys((*self._record.addresses, *listed)))
+
+    async def dial(self, address: str = "", *, timeout_s: float = 5.0, others: bool = False) -> Link:
+        """Open a link to the first node that answers at `address` (several with commas; empty: all known ones).
+
+        `others`: after these, try all known ones. PeerUnreachable: nobody answers. NotAdmitted: it is not a member, or
+        does not know this operator. InvalidInput: an address is not HOST:PORT.
+        """
+        named = address.replace(",", " ").split()
+        for each in named:
+            split_host_port(each)
+        failure: DfsError = PeerUnreachable("the cluster", "no address of a node is known; give one with --connect")
+
+        async def dial(each: str) -> Link | None:
+            nonlocal failure
+            try:
+                return await self._dial(each, timeout_s)
+            except PeerUnreachable as error:
+                failure = _as_met_by_an_operator(each, error)
+                return None
+
+        wanted = dict.fromkeys((*named, *(self.addresses() if others or not named else ())))
+        link = await first_link(partial(dial, each) for each in wanted)
+        if link is None:
+            raise failure
+        await self._refresh(link, timeout_s)
+        return link
+
+    async def _dial(self, address: str, timeout_s: float) -> Link:
+        host, port = split_host_port(address)
+        certificates = [member.certificate for member in self.members.members if member.state != "removed"]
+        context = await asyncio.to_thread(client_context, self._identity, certificates)
+        hello = Hello.of(
+            HelloFacts(), cluster=self._record.cluster, node=self._identity.node_id.digest, purpose="control"
+        )
+        return await connect_tls(
+            host,
+            port,
+            context=context,
+            expected=None,
+            hello=hello,
+            role=self._role,
+            timeout_s=timeout_s,
+            timing=Timing(stall_s=None),  # users may pause at a terminal
+        )
+
+    def _role(self, node: NodeId) -> str | None:
+        for member in self.members.members:
+            if member.node == node.digest and member.state != "removed" and member.role in NODE_ROLES:
+                return member.role
+        return None
+
+    async def _refresh(self, link: Link, timeout_s: float) -> None:
+        """Store a newer member list. If this fails, the next connection tries again."""
+        with contextlib.suppress(DfsError):
+            known = await link.call(AskMembers(self.members.revision), timeout_s=timeout_s)
+            if isinstance(known, MembersKnown) and known.members and known.revision > self.members.revision:
+                self._record = OperatorRecord(self._record.cluster, known, self._record.addresses)
+                await asyncio.to_thread(self._keep)
+
+    def _keep(self) -> None:
+        temporary = self._folder / f"{OPERATOR_NAME}.{os.getpid()}.new"
+        with contextlib.suppress(OSError):
+            temporary.write_bytes(encode_operator(self._record))
+            temporary.replace(self._folder / OPERATOR_NAME)
+
+
+def _as_met_by_an_operator(address: str, error: PeerUnreachable) -> PeerUnreachable:
+    """The error with the dialled address, in words for an operator."""
+    if isinstance(error.__cause__, ssl.SSLCertVerificationError):
+        return NotAdmitted(address, "the node belongs to another cluster, or this operator's member list is too old")
+    _, refused, why = error.reason.partition(REFUSED)
+    if refused:
+        return NotAdmitted(address, f"this operator is refused: {why.partition(';')[0]}")
+    if isinstance(error, NotAdmitted):
+        return NotAdmitted(address, "it ended the link after the handshake; it may not know this operator")
+    return PeerUnreachable(address, error.reason)

@@ -1,0 +1,1 @@
+"""SQLite: opening databases, page checksums, and checks of the write-ahead log."""

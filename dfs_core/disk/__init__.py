@@ -1,0 +1,1 @@
+"""Low-level file access: fsync, safe opening, I/O errors and mounts."""

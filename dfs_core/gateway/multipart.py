@@ -1,0 +1,533 @@
+"""Uploads in parts. Each part is a hidden file; completing makes one version of their chunks and moves no byte.
+
+The parts of an upload lie in a hidden folder, `‛uploads/BUCKET~ID/00001`. The file `00000` there has no content, but
+the attributes that the object gets. The cluster removes uploads that nobody completes.
+
+A part that is copied from a range of another object is an empty file that names the range, and `from-VERSION` in the
+folder keeps the content that it refers to. Most clients copy an object range by range, from its beginning to its end:
+the result is then composed of the one source, whose hash is known. Otherwise the ranges are stored when the upload is
+completed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import secrets
+import time
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from itertools import zip_longest
+from typing import NamedTuple
+
+import msgspec
+from blake3 import blake3
+
+from dfs_core.client import Client, DfsError, FileVersion, KeyEntry, KeyNotFound, NotFound, Refused
+from dfs_core.gateway import checksums, metadata
+from dfs_core.gateway.buckets import OWNER, Bucket, Buckets, timestamp
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.key_mapping import is_upload_into, new_key, store_key, uploads_into
+from dfs_core.gateway.multipart_hashes import RunningHashes
+from dfs_core.gateway.object_lock import RequestedLock, asked_locks, saved_locks, wanted_lock
+from dfs_core.gateway.objects import Objects, conditions
+from dfs_core.gateway.request import S3Request, S3Response, from_any_node, page_of
+from dfs_core.gateway.s3_xml import Element, Value
+from dfs_core.gateway.tags import TAGGING
+
+PARTS_MAX = 10_000
+PART_BYTES_MIN = 5 * 1024 * 1024
+_VERSIONS_SEARCHED = 100  # of an object, for the one that an upload has made
+KNOWN_FOR_S = 1.0
+_KNOWN_MAX = 1000
+_BUCKET, _KEY, _ALGORITHM, _KIND = "dfs-bucket", "dfs-key", "dfs-checksum", "dfs-checksum-type"
+_OWN = (_BUCKET, _KEY, _ALGORITHM, _KIND)
+_RANGE = "dfs-range"  # of a copied part: VERSION START END
+_ASKED = "dfs-asked-"  # headers of the request that began the upload, for policies that judge what follows
+_JUDGED = ("x-amz-acl", "x-amz-server-side-encryption", "x-amz-storage-class")
+
+
+class Upload(NamedTuple):
+    """`attributes`: those of the object, and what the upload needs to know."""
+
+    folder: str
+    attributes: Mapping[str, str]
+
+    @property
+    def algorithm(self) -> str:
+        return self.attributes.get(_ALGORITHM, "")
+
+    def is_for(self, bucket: str, key: str) -> bool:
+        return (self.attributes.get(_BUCKET), self.attributes.get(_KEY)) == (bucket, key)
+
+    def part(self, number: int) -> str:
+        return f"{self.folder}/{number:05}"
+
+
+class Uploads:
+    def __init__(self, client: Client, buckets: Buckets, objects: Objects) -> None:
+        self._client, self._buckets, self._objects = client, buckets, objects
+        self._hashes = RunningHashes()
+        self._known: dict[str, tuple[float, Upload]] = {}
+        self._keeping = asyncio.Lock()
+        self._kept: set[str] = set()  # sources of copied parts
+
+    async def create(self, request: S3Request) -> S3Response:
+        """POST /bucket/key?uploads"""
+        metadata.check_offered(request.headers)
+        bucket = await self._buckets.get(request.bucket)
+        new_key(bucket.name, request.key)
+        algorithm = request.headers.get("x-amz-checksum-algorithm", "").lower()
+        if algorithm and algorithm not in checksums.ALGORITHMS:
+            raise S3Error("InvalidRequest", "Checksum algorithm provided is unsupported")
+        kind = request.headers.get(
+            "x-amz-checksum-type", "FULL_OBJECT" if algorithm == "crc64nvme" else "COMPOSITE"
+        ).upper()
+        if algorithm and kind != "COMPOSITE" and (kind != "FULL_OBJECT" or algorithm not in checksums.CRCS):
+            raise S3Error("InvalidRequest", f"The {kind} checksum type cannot be used with {algorithm}")
+        if algorithm == "crc64nvme" and kind == "COMPOSITE":
+            raise S3Error("InvalidRequest", "The COMPOSITE checksum type cannot be used with crc64nvme")
+        upload_id = secrets.token_hex(16)
+        wanted_lock(request.headers, bucket)
+        attributes = bucket.defaults | metadata.attributes_of(request.headers)
+        attributes |= {_BUCKET: bucket.name, _KEY: request.key}
+        attributes |= asked_locks(request.headers)
+        attributes |= {f"{_ASKED}{name}": request.headers[name] for name in _JUDGED if name in request.headers}
+        if algorithm:
+            attributes |= {_ALGORITHM: algorithm, _KIND: kind}
+        folder = _folder(bucket.name, upload_id)
+        await self._client.store(f"{folder}/00000", b"", attributes=attributes)
+        self._hashes.begin(folder)
+        headers = {"x-amz-checksum-algorithm": algorithm.upper(), "x-amz-checksum-type": kind} if algorithm else {}
+        headers |= metadata.encryption_of(attributes)
+        value: dict[str, Value] = {"Bucket": bucket.name, "Key": request.key, "UploadId": upload_id}
+        return S3Response.document("InitiateMultipartUploadResult", value, headers)
+
+    async def _find(self, request: S3Request) -> tuple[Bucket, Upload]:
+        bucket = await self._buckets.get(request.bucket)
+        upload_id = request.query["uploadId"]
+        if upload_id.isalnum() and upload_id.isascii():
+            folder = _folder(bucket.name, upload_id)
+            try:
+                entry = (await self._client.stat(f"{folder}/00000", holders=False)).entry
+            except KeyNotFound:
+                pass
+            else:
+                if entry.attributes.get(_KEY) == request.key:
+                    return bucket, Upload(folder, entry.attributes)
+        raise S3Error("NoSuchUpload", "The specified multipart upload does not exist", {"UploadId": upload_id})
+
+    async def _find_again(self, request: S3Request) -> tuple[Bucket, Upload]:
+        """As `_find`, but as it was within the last second: asking for each part costs every node some work."""
+        name = request.query["uploadId"]
+        at, upload = self._known.get(name, (-KNOWN_FOR_S, None))
+        now = time.monotonic()
+        bucket = await self._buckets.get(request.bucket)
+        if upload is not None and now - at < KNOWN_FOR_S and upload.is_for(bucket.name, request.key):
+            return bucket, upload
+        bucket, upload = await self._find(request)
+        if len(self._known) >= _KNOWN_MAX:
+            self._known.clear()
+        self._known[name] = now, upload
+        return bucket, upload
+
+    async def asked(self, request: S3Request) -> dict[str, str]:
+        """The headers of the request that began the upload, as far as policies judge them.
+
+        Its object has them, too: so a completion can be repeated after a lost answer.
+        """
+        try:
+            known = (await self._find_again(request))[1].attributes
+        except S3Error:
+            done = await self._made(request)
+            if done is None:
+                raise
+            known = done.attributes
+        found = {name.removeprefix(_ASKED): text for name, text in known.items() if name.startswith(_ASKED)}
+        return found | ({TAGGING: known[TAGGING]} if TAGGING in known else {})
+
+    def _forget(self, upload: Upload) -> None:
+        """It was completed or aborted."""
+        self._known = {name: known for name, known in self._known.items() if known[1].folder != upload.folder}
+        self._hashes.forget(upload.folder)
+
+    async def put_part(self, request: S3Request) -> S3Response:
+        """PUT /bucket/key?partNumber&uploadId"""
+        number = request.number("partNumber", 0, PARTS_MAX + 1)
+        if not 0 < number <= PARTS_MAX:
+            raise S3Error("InvalidArgument", f"Part number must be an integer between 1 and {PARTS_MAX}, inclusive")
+        bucket, upload = await self._find_again(request)
+        if "x-amz-copy-source" in request.headers:
+            return await self._copy_part(request, upload, upload.part(number))
+        request.body.also("md5")  # scripts compute the tag of the whole from those of its parts
+        if upload.algorithm:
+            request.body.also(upload.algorithm)
+            request.body.checksum = request.body.checksum or upload.algorithm
+        attributes: dict[str, str] = {}
+        with self._hashes.arriving(upload.folder) as part:
+            stored = await self._objects.store(request, bucket, upload.part(number), attributes, seen=part.take)
+            await part.stored(number, stored.version)
+        headers = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
+        return S3Response(
+            headers=headers | {"etag": f'"{attributes.get("etag") or metadata.opaque_etag(stored.hash)}"'}
+        )
+
+    async def _copy_part(self, request: S3Request, upload: Upload, key: str) -> S3Response:
+        entry, source_bucket = await self._objects.source(request)
+        text = request.headers.get("x-amz-copy-source-range", "")
+        span = _whole_range(text, entry.size) if text else (0, entry.size)
+
+        async def copied() -> S3Response:
+            if span == (0, entry.size):
+                sources = [FileVersion(entry.key, entry.version)]
+                attributes = {
+                    name: value for name, value in entry.attributes.items() if name == "etag" and "-" not in value
+                }
+                stored = await self._client.compose(key, sources, attributes=attributes)
+                etag = attributes.get("etag") or metadata.opaque_etag(stored.hash)
+            else:
+                etag = await self._note_range(upload, key, entry, span)
+            value: dict[str, Value] = {"LastModified": timestamp(entry.stored_ms), "ETag": f'"{etag}"'}
+            sent = {"x-amz-copy-source-version-id": source_bucket.id_of(entry.version)} if source_bucket.status else {}
+            return S3Response.document("CopyPartResult", value, sent)
+
+        return S3Response(later=copied())
+
+    async def _note_range(self, upload: Upload, key: str, entry: KeyEntry, span: tuple[int, int]) -> str:
+        """Make a part that refers to a range of another version. Returns its tag."""
+        kept = f"{upload.folder}/from-{entry.version}"
+        async with self._keeping:  # many parts of one source come at once
+            if kept not in self._kept:
+                await self._client.compose(kept, FileVersion(entry.key, entry.version))
+                if len(self._kept) >= _KNOWN_MAX:
+                    self._kept.clear()
+                self._kept.add(kept)
+        etag = metadata.opaque_etag(blake3(f"{entry.hash} {span}".encode()).hexdigest())
+        attributes = {"etag": etag, _RANGE: f"{entry.version} {span[0]} {span[1]}"}
+        await self._client.store(key, b"", attributes=attributes)
+        return etag
+
+    async def _sources(self, upload: Upload, parts: list[KeyEntry]) -> list[FileVersion]:
+        """What the object is composed of."""
+        ranges = [_range_of(part) for part in parts]
+        versions = {found[0] for found in ranges if found}
+        if len(versions) == 1 and all(ranges):
+            source = (await self._client.stat(f"{upload.folder}/from-{versions.pop()}", holders=False)).entry
+            ends = [0, *(found[2] for found in ranges if found)]
+            if ends[-1] == source.size and all(
+                found and found[1] == end for found, end in zip(ranges, ends, strict=False)
+            ):
+                return [FileVersion(source.key, source.version)]
+        found = []
+        for part, span in zip(parts, ranges, strict=True):
+            version = await self._store_range(upload, part, span) if span else part.version
+            found.append(FileVersion(part.key, version))
+        return found
+
+    async def _store_range(self, upload: Upload, part: KeyEntry, span: tuple[int, int, int]) -> int:
+        """A range is no whole number of chunks, so its bytes are stored again. Returns the version."""
+        version, start, end = span
+
+        async def blocks() -> AsyncIterator[bytes]:
+            async with self._client.retrieve_stream(f"{upload.folder}/from-{version}", start=start, end=end) as found:
+                async for block in found:
+                    yield block
+
+        # With the tag that the client knows, so that a completion which failed can be repeated.
+        attributes = {"etag": part.attributes["etag"]}
+        return (await self._client.store_stream(blocks(), part.key, size=end - start, attributes=attributes)).version
+
+    async def abort(self, request: S3Request) -> S3Response:
+        """DELETE /bucket/key?uploadId"""
+        _, upload = await self._find(request)
+        self._forget(upload)
+        await self._client.remove(upload.folder, prefix=True, purge=True)
+        return S3Response(204)
+
+    async def _parts(self, upload: Upload) -> dict[int, KeyEntry]:
+        found: dict[int, KeyEntry] = {}
+        after = ""
+        while True:
+            page = await page_of(self._client, f"{upload.folder}/", after=after)
+            for entry in page.entries:
+                name = entry.key.rpartition("/")[2]
+                if name.isdigit():
+                    span = _range_of(entry)
+                    found[int(name)] = msgspec.structs.replace(entry, size=span[2] - span[1]) if span else entry
+            after = page.after
+            if not after:
+                found.pop(0, None)
+                return found
+
+    async def complete(self, request: S3Request) -> S3Response:
+        """POST /bucket/key?uploadId. Repeated after a lost answer, or sent twice at once, it answers the same."""
+        document = await request.document("CompleteMultipartUpload")
+        try:
+            bucket, upload = await self._find(request)
+            made = await self._made(request)
+            if made is not None:
+                return await self._complete_again(request, bucket, upload, made)
+            parts = _chosen(document.all("Part"), await self._parts(upload), upload)
+        except S3Error:
+            done = await self._completed(request)
+            if done is None:
+                raise
+            return done
+        size = request.headers.get("x-amz-mp-object-size", "")
+        if size and size != str(sum(part.size for part in parts)):
+            raise S3Error("InvalidRequest", "The object does not have the size of x-amz-mp-object-size")
+        saved = saved_locks(upload.attributes)
+        lock = wanted_lock(saved, bucket)
+        own = {*_OWN, *asked_locks(saved)}
+        attributes = {name: value for name, value in upload.attributes.items() if name not in own}
+        attributes |= {"etag": _etag(parts), metadata.UPLOAD: request.query["uploadId"]} | _checksum(parts, upload)
+        for header in checksums.HEADERS.keys() & request.headers.keys():
+            if request.headers[header] != attributes.get(header, "").partition("-")[0] and request.headers[header] != (
+                attributes.get(header)
+            ):
+                raise S3Error("BadDigest", f"The {header} you specified did not match the calculated checksum")
+
+        async def completed() -> S3Response:
+            try:
+                expects = await self._objects.expected(request, bucket)
+                sources = await self._sources(upload, parts)
+                with conditions():
+                    stored = await from_any_node(
+                        lambda: self._client.compose(
+                            store_key(bucket.name, request.key),
+                            sources,
+                            attributes=attributes,
+                            expects=expects,
+                            mtime_ns=metadata.mtime_of(attributes),
+                            content_hash=self._hashes.hash_of(upload.folder, [part.version for part in parts]),
+                        )
+                    )
+                await self._objects.locks.store(stored, lock)
+            except (NotFound, Refused, S3Error):
+                done = await self._completed(request)
+                if done is None:
+                    raise
+                return done
+            await self._end(upload)
+            return _completion(request, bucket, stored.version, attributes)
+
+        return S3Response(later=completed())
+
+    async def _end(self, upload: Upload) -> None:
+        """Remove what is left of an upload whose object is stored. If this fails, the cluster does so after a week."""
+        self._forget(upload)
+        with suppress(DfsError):
+            await from_any_node(lambda: self._client.remove(upload.folder, prefix=True, purge=True))
+
+    async def _complete_again(self, request: S3Request, bucket: Bucket, upload: Upload, made: KeyEntry) -> S3Response:
+        """The object was made, but whoever did it ended before its lock was set, or the parts were removed."""
+        if await self._objects.locks.of(bucket, made) == RequestedLock():
+            await self._objects.locks.store(made, wanted_lock(saved_locks(upload.attributes), bucket))
+        await self._end(upload)
+        return _completion(request, bucket, made.version, made.attributes)
+
+    async def _completed(self, request: S3Request) -> S3Response | None:
+        """The answer for an upload that was completed before."""
+        made = await self._made(request)
+        if made is None:
+            return None
+        return _completion(request, await self._buckets.get(request.bucket), made.version, made.attributes)
+
+    async def _made(self, request: S3Request) -> KeyEntry | None:
+        """The version that the upload has made, although others may have replaced or deleted the object since."""
+        bucket = await self._buckets.get(request.bucket)
+        try:
+            page = await self._client.page_history(
+                store_key(bucket.name, request.key), limit=_VERSIONS_SEARCHED, hashes=True
+            )
+        except KeyNotFound:
+            return None
+        return next(
+            (each for each in page.entries if each.attributes.get(metadata.UPLOAD) == request.query["uploadId"]), None
+        )
+
+    # -- listings
+
+    async def list_parts(self, request: S3Request) -> S3Response:
+        """GET /bucket/key?uploadId"""
+        bucket, upload = await self._find(request)
+        after, limit = request.number("part-number-marker", 0, PARTS_MAX), request.number("max-parts", 1000, 1000)
+        found = [(number, part) for number, part in sorted((await self._parts(upload)).items()) if number > after]
+        listed: list[Value] = []
+        for number, part in found[:limit]:
+            sums = {
+                element: part.attributes[name]
+                for name, element in checksums.ELEMENTS.items()
+                if name in part.attributes
+            }
+            listed.append(
+                {
+                    "PartNumber": number,
+                    "LastModified": timestamp(part.stored_ms),
+                    "ETag": metadata.etag_of(part),
+                    "Size": part.size,
+                    **sums,
+                }
+            )
+        value: dict[str, Value] = {
+            "Bucket": bucket.name,
+            "Key": request.key,
+            "UploadId": request.query["uploadId"],
+            "PartNumberMarker": after,
+            "NextPartNumberMarker": found[:limit][-1][0] if found[:limit] else after,
+            "MaxParts": limit,
+            "IsTruncated": len(found) > limit,
+            "StorageClass": "STANDARD",
+            "Initiator": OWNER,
+            "Owner": OWNER,
+            "Part": listed,
+        }
+        if upload.algorithm:
+            value |= {"ChecksumAlgorithm": upload.algorithm.upper(), "ChecksumType": upload.attributes[_KIND]}
+        return S3Response.document("ListPartsResult", value)
+
+    async def list_all(self, request: S3Request) -> S3Response:
+        """GET /bucket?uploads"""
+        bucket = await self._buckets.get(request.bucket)
+        query = request.query
+        prefix, limit = query.get("prefix", ""), request.number("max-uploads", 1000, 1000)
+        marker = (query.get("key-marker", ""), query.get("upload-id-marker", "\U0010ffff"))
+        found = []
+        for upload_id, entry in await self._under_way(bucket.name):
+            key = entry.attributes.get(_KEY, "")
+            if key.startswith(prefix) and (key, upload_id) > marker:
+                found.append((key, upload_id, entry))
+        found.sort(key=lambda one: one[:2])
+        listed: list[Value] = [
+            {
+                "Key": key,
+                "UploadId": upload_id,
+                "Initiator": OWNER,
+                "Owner": OWNER,
+                "StorageClass": "STANDARD",
+                "Initiated": timestamp(entry.stored_ms),
+            }
+            for key, upload_id, entry in found[:limit]
+        ]
+        value: dict[str, Value] = {
+            "Bucket": bucket.name,
+            "KeyMarker": marker[0],
+            "UploadIdMarker": query.get("upload-id-marker", ""),
+            "MaxUploads": limit,
+            "IsTruncated": len(found) > limit,
+        }
+        if len(found) > limit > 0:
+            value |= {"NextKeyMarker": found[limit - 1][0], "NextUploadIdMarker": found[limit - 1][1]}
+        if prefix:
+            value["Prefix"] = prefix
+        return S3Response.document("ListMultipartUploadsResult", value | {"Upload": listed})
+
+    async def _under_way(self, bucket: str) -> list[tuple[str, KeyEntry]]:
+        """The id of each upload into a bucket, and the entry that describes it."""
+        folders: list[str] = []
+        after = ""
+        while True:
+            page = await page_of(self._client, uploads_into(bucket), "/", after=after)
+            folders += [folder for folder in page.folders if is_upload_into(bucket, folder)]
+            after = page.after
+            if not after:
+                break
+        found = []
+        for start in range(0, len(folders), 16):
+            some = folders[start : start + 16]
+            details = (self._client.stat(f"{folder}00000", holders=False) for folder in some)
+            for folder, detail in zip(some, await asyncio.gather(*details, return_exceptions=True), strict=True):
+                if isinstance(detail, KeyNotFound):
+                    continue  # completed meanwhile
+                if isinstance(detail, BaseException):
+                    raise detail
+                found.append((folder[:-1].rpartition("~")[2], detail.entry))
+        return found
+
+
+def _range_of(part: KeyEntry) -> tuple[int, int, int] | None:
+    """The version, start and end that a copied part refers to."""
+    if _RANGE not in part.attributes:
+        return None
+    version, start, end = map(int, part.attributes[_RANGE].split())
+    return version, start, end
+
+
+def _folder(bucket: str, upload_id: str) -> str:
+    return uploads_into(bucket) + upload_id
+
+
+def _chosen(wanted: list[Element], parts: Mapping[int, KeyEntry], upload: Upload) -> list[KeyEntry]:
+    """The parts that the client names. S3Error: they are not those that it has sent."""
+    if not wanted:
+        raise S3Error("MalformedXML", "You must specify at least one part")
+    chosen: list[KeyEntry] = []
+    last = 0
+    for each, following in zip_longest(wanted, wanted[1:]):
+        text = each.get("PartNumber")
+        if following is not None and following.get("PartNumber") == text:
+            continue  # a part that was sent again: the last one counts
+        number = int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 0
+        if number <= last:
+            raise S3Error("InvalidPartOrder", "The list of parts was not in ascending order")
+        last = number
+        part = parts.get(number)
+        if part is None or each.get("ETag").strip('"') != metadata.etag_of(part).strip('"'):
+            raise S3Error("InvalidPart", "One or more of the specified parts could not be found", {"PartNumber": text})
+        header = f"x-amz-checksum-{upload.algorithm}"
+        given = each.get(checksums.ELEMENTS[header]) if upload.algorithm else ""
+        if given and given != part.attributes.get(header, given):
+            raise S3Error("InvalidPart", "The checksum of a part is not the one that was stored", {"PartNumber": text})
+        if chosen and chosen[-1].size < PART_BYTES_MIN:
+            raise S3Error("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
+        chosen.append(part)
+    return chosen
+
+
+def _etag(parts: list[KeyEntry]) -> str:
+    """The MD5 of the MD5s of the parts; of what else their tags are made of, if a part has none."""
+    digests = [bytes.fromhex(metadata.etag_of(part).strip('"').partition("-")[0]) for part in parts]
+    return f"{hashlib.md5(b''.join(digests), usedforsecurity=False).hexdigest()}-{len(parts)}"
+
+
+def _checksum(parts: list[KeyEntry], upload: Upload) -> dict[str, str]:
+    """The checksum of the whole, if the upload has an algorithm and all parts a value."""
+    if not upload.algorithm:
+        return {}
+    header = f"x-amz-checksum-{upload.algorithm}"
+    if not all(header in part.attributes for part in parts):
+        return {}
+    digests = [(checksums.decoded(part.attributes[header], upload.algorithm), part.size) for part in parts]
+    kind = upload.attributes[_KIND]
+    found = {header: checksums.combined(upload.algorithm, digests, kind == "FULL_OBJECT"), "x-amz-checksum-type": kind}
+    of_parts = b"".join(digest for digest, _ in digests)
+    if len(of_parts) <= metadata.PART_DIGESTS_BYTES_MAX:
+        found[metadata.PART_DIGESTS] = checksums.encoded(of_parts)
+    return found
+
+
+def _completion(request: S3Request, bucket: Bucket, version: int, attributes: Mapping[str, str]) -> S3Response:
+    value: dict[str, Value] = {
+        "Location": request.url,
+        "Bucket": bucket.name,
+        "Key": request.key,
+        "ETag": f'"{attributes["etag"]}"',
+    }
+    for name, element in checksums.ELEMENTS.items():
+        if name in attributes:
+            value |= {
+                element: attributes[name],
+                "ChecksumType": attributes["x-amz-checksum-type"],
+            }
+    return S3Response.document("CompleteMultipartUploadResult", value, bucket.new_id_header(version))
+
+
+def _whole_range(text: str, size: int) -> tuple[int, int]:
+    """The range of a copied part, which must lie within its source."""
+    first, _, last = text.removeprefix("bytes=").partition("-")
+    if not (text.startswith("bytes=") and first.isascii() and first.isdigit() and last.isascii() and last.isdigit()):
+        raise S3Error("InvalidArgument", "The x-amz-copy-source-range must be of the form bytes=first-last")
+    start, end = int(first), int(last) + 1
+    if start >= end or end > size:
+        raise S3Error("InvalidRange", "The requested range is not within the source")
+    return start, end

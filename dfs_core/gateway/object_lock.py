@@ -1,0 +1,225 @@
+"""Object lock: versions that nobody may delete before a date, or as long as a legal hold lasts.
+
+The log keeps the locks, so every node obeys them, whatever asks it to delete. A bucket with object lock has the
+document `object-lock`, with the rule for new objects if there is one.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
+
+from dfs_core.client import Client, DfsError, FileStored, KeyEntry
+from dfs_core.gateway.buckets import Bucket, Buckets
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.request import S3Request, S3Response, access_denied, from_any_node
+from dfs_core.gateway.s3_xml import Element, Value, read, written
+from dfs_core.model.default_retention import OBJECT_LOCK, default_lock
+from dfs_core.model.s3_versioning import DOCUMENT
+
+_MODE, _UNTIL = "x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date"
+_HOLD = "x-amz-object-lock-legal-hold"
+_BYPASS = "x-amz-bypass-governance-retention"
+_SAVED = "dfs-lock-"
+_MODES = ("GOVERNANCE", "COMPLIANCE")
+
+
+class RequestedLock(NamedTuple):
+    """The lock that a new version gets. `mode`: "-" for none."""
+
+    mode: str = "-"
+    until: datetime | None = None
+    hold: int = -1
+
+
+def _date(text: str) -> datetime:
+    try:
+        found = datetime.fromisoformat(text)
+    except ValueError:
+        raise S3Error("InvalidArgument", "The retain until date must be provided in ISO 8601 format") from None
+    found = found if found.tzinfo else found.replace(tzinfo=UTC)
+    if found.timestamp() <= time.time():
+        raise S3Error("InvalidArgument", "The retain until date must be in the future!")
+    return found
+
+
+def _mode(text: str) -> str:
+    if text not in _MODES:
+        raise S3Error("MalformedXML", "The retention mode must be GOVERNANCE or COMPLIANCE")
+    return text.lower()
+
+
+def wanted_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
+    """The lock that the headers ask for, otherwise the one of the bucket's rule. S3Error: the bucket has no locks."""
+    asked = [name for name in (_MODE, _UNTIL, _HOLD) if name in headers]
+    if OBJECT_LOCK not in bucket.documents:
+        if asked and headers.get(_HOLD) != "OFF":
+            raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
+        return RequestedLock()
+    hold = {"ON": 1, "OFF": -1, "": -1}.get(headers.get(_HOLD, ""))
+    if hold is None:
+        raise S3Error("InvalidArgument", "Legal hold must be either of 'ON' or 'OFF'")
+    if _MODE in headers or _UNTIL in headers:
+        if not (_MODE in headers and _UNTIL in headers):
+            raise S3Error("InvalidArgument", f"{_MODE} and {_UNTIL} must both be supplied")
+        if headers[_MODE] not in _MODES:
+            raise S3Error("InvalidArgument", "Unknown wormMode directive")
+        return RequestedLock(headers[_MODE].lower(), _date(headers[_UNTIL]), hold)
+    rule = default_lock({f"{DOCUMENT}{OBJECT_LOCK}": bucket.documents[OBJECT_LOCK]})
+    return (
+        RequestedLock(rule.mode, datetime.now(UTC) + timedelta(days=rule.days), hold)
+        if rule
+        else RequestedLock(hold=hold)
+    )
+
+
+def told_lock(headers: Mapping[str, str]) -> RequestedLock:
+    """The lock that the answer of another service tells of a version. One that has ended is none."""
+    hold = 1 if headers.get(_HOLD) == "ON" else -1
+    try:
+        return RequestedLock(_mode(headers.get(_MODE, "")), _date(headers.get(_UNTIL, "")), hold)
+    except S3Error:
+        return RequestedLock(hold=hold)
+
+
+def _check(document: Element) -> None:
+    """S3Error: the document is malformed."""
+    if document.get("ObjectLockEnabled") != "Enabled":
+        raise S3Error("MalformedXML", "ObjectLockEnabled must be Enabled")
+    rules = [each for rule in document.all("Rule") for each in rule.all("DefaultRetention")]
+    if not rules:
+        return
+    days, years = rules[0].get("Days"), rules[0].get("Years")
+    text = days or years
+    if bool(days) == bool(years) or not re.fullmatch(r"-?\d{1,9}", text, re.ASCII):
+        raise S3Error("MalformedXML", "A default retention has Days or Years")
+    count = int(text) * (1 if days else 365)
+    if not 0 < count <= 36_500:
+        raise S3Error("InvalidRetentionPeriod", "Default retention period must be 1 day to 100 years")
+    _mode(rules[0].get("Mode"))
+
+
+def asked_locks(headers: Mapping[str, str]) -> dict[str, str]:
+    """The headers about locks, as attributes of an upload in parts."""
+    return {f"{_SAVED}{name}": headers[name] for name in (_MODE, _UNTIL, _HOLD) if name in headers}
+
+
+def saved_locks(attributes: Mapping[str, str]) -> dict[str, str]:
+    """The headers in `asked_locks`."""
+    return {name.removeprefix(_SAVED): text for name, text in attributes.items() if name.startswith(_SAVED)}
+
+
+def may_bypass(request: S3Request) -> bool:
+    """Whether a lock in governance mode does not stop this request."""
+    return request.headers.get(_BYPASS, "").lower() == "true" and not request.access.can
+
+
+def enables_locks(request: S3Request) -> bool:
+    """Whether a new bucket is to have object lock."""
+    return request.headers.get("x-amz-bucket-object-lock-enabled", "").lower() == "true"
+
+
+class Locks:
+    def __init__(
+        self, client: Client, buckets: Buckets, find: Callable[[Bucket, str, str], Awaitable[KeyEntry]]
+    ) -> None:
+        """`find`: the version of a key with an id."""
+        self._client, self._buckets, self._find = client, buckets, find
+
+    async def enable(self, bucket: str) -> None:
+        """For a new bucket. One that has object lock keeps its rule."""
+        document = written("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}).decode()
+        await self._buckets.change(bucket, status="Enabled", missing={OBJECT_LOCK: document})
+
+    async def configure(self, request: S3Request) -> S3Response:
+        """PUT /bucket?object-lock"""
+        data = await request.body.whole(4096)
+        _check(read(data, "ObjectLockConfiguration"))
+        bucket = await self._buckets.get(request.bucket)
+        if bucket.status != "Enabled":
+            raise S3Error("InvalidBucketState", "Versioning must be 'Enabled' on the bucket to apply an Object Lock")
+        await self._buckets.change(bucket.name, documents={OBJECT_LOCK: data.decode()})
+        return S3Response()
+
+    async def store(self, stored: FileStored | KeyEntry, wanted: RequestedLock) -> None:
+        """Lock a new version. If it cannot be locked, it is not kept."""
+        if wanted == RequestedLock():
+            return
+        try:
+            await from_any_node(
+                lambda: self._client.lock(stored.key, stored.version, wanted.mode, wanted.until, hold=wanted.hold)
+            )
+        except BaseException:
+            with suppress(DfsError):  # also if it was locked after all: the client is told the first error
+                await from_any_node(lambda: self._client.forget(stored.key, stored.version))
+            raise
+
+    async def of(self, bucket: Bucket, entry: KeyEntry) -> RequestedLock:
+        """The lock of a version, for one that replaces it."""
+        if OBJECT_LOCK not in bucket.documents:
+            return RequestedLock()
+        found = await self._client.find_lock(entry.version)
+        until = datetime.fromtimestamp(found.until_ms / 1000, UTC) if found.mode else None
+        return RequestedLock(found.mode or "-", until, 1 if found.hold else -1)
+
+    async def headers_of(self, bucket: Bucket, entry: KeyEntry) -> dict[str, str]:
+        """The headers that describe the lock of a version."""
+        if OBJECT_LOCK not in bucket.documents:
+            return {}
+        found = await self._client.find_lock(entry.version)
+        headers = {_MODE: found.mode.upper(), _UNTIL: _written_date(found.until_ms)} if found.mode else {}
+        return headers | ({_HOLD: "ON"} if found.hold else {})
+
+    async def _found(self, request: S3Request) -> tuple[Bucket, KeyEntry]:
+        bucket = await self._buckets.get(request.bucket)
+        if OBJECT_LOCK not in bucket.documents:
+            raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
+        return bucket, await self._find(bucket, request.key, request.query.get("versionId", ""))
+
+    async def get_retention(self, request: S3Request) -> S3Response:
+        """GET /bucket/key?retention"""
+        _, entry = await self._found(request)
+        found = await self._client.find_lock(entry.version)
+        if not found.mode:
+            raise S3Error(
+                "NoSuchObjectLockConfiguration", "The specified object does not have a ObjectLock configuration"
+            )
+        value: dict[str, Value] = {"Mode": found.mode.upper(), "RetainUntilDate": _written_date(found.until_ms)}
+        return S3Response.document("Retention", value)
+
+    async def put_retention(self, request: S3Request) -> S3Response:
+        """PUT /bucket/key?retention"""
+        document = await request.document("Retention")
+        _, entry = await self._found(request)
+        text = document.get("RetainUntilDate")
+        if not text and not document.get("Mode"):
+            mode, until = "", None
+        else:
+            mode, until = _mode(document.get("Mode")), _date(text)
+        await self._client.lock(entry.key, entry.version, mode, until, bypass=may_bypass(request))
+        return S3Response()
+
+    async def get_hold(self, request: S3Request) -> S3Response:
+        """GET /bucket/key?legal-hold"""
+        _, entry = await self._found(request)
+        held = (await self._client.find_lock(entry.version)).hold
+        return S3Response.document("LegalHold", {"Status": "ON" if held else "OFF"})
+
+    async def put_hold(self, request: S3Request) -> S3Response:
+        """PUT /bucket/key?legal-hold"""
+        status = (await request.document("LegalHold")).get("Status")
+        if status not in ("ON", "OFF"):
+            raise S3Error("MalformedXML", "The status of a legal hold is ON or OFF")
+        if status == "OFF" and request.access.can:  # who may not delete may not make it possible, either
+            raise access_denied()
+        _, entry = await self._found(request)
+        await self._client.lock(entry.key, entry.version, hold=int(status == "ON"))
+        return S3Response()
+
+
+def _written_date(until_ms: int) -> str:
+    return datetime.fromtimestamp(until_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"

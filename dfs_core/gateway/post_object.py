@@ -1,0 +1,196 @@
+"""Uploads with an HTML form: a POST whose fields say where the file goes, and which a signed policy allows.
+
+Whoever has an access key signs the policy and gives it to a web page. Each field of the form must satisfy a condition
+of it. The file is the last field; what follows it is ignored. Each field may name the file as `${filename}`: policies
+see the name, without the folders that some browsers send ("POST policy" in the API reference of S3).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import json
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+from urllib.parse import urlencode, urlsplit, urlunsplit
+
+from aiohttp import BodyPartReader
+from aiohttp.http_exceptions import HttpProcessingError
+from aiohttp.web_request import BaseRequest
+
+from dfs_core.gateway.body import SILENCE_MAX_S
+from dfs_core.gateway.checksums import HEADERS
+from dfs_core.gateway.errors import S3Error
+from dfs_core.gateway.metadata import KEPT
+from dfs_core.gateway.request import S3Response, access_denied
+from dfs_core.gateway.s3_xml import read, written
+from dfs_core.gateway.signing import ALGORITHM, Claim, read_credential, sign, signing_key
+from dfs_core.gateway.tags import TAGGING, read_tags, written_tags
+
+_FIELDS_MAX = 100
+_FIELD_BYTES_MAX = 20 * 1024
+_READ_BYTES = 256 * 1024
+_SIGNS = {"policy", "signature", "awsaccesskeyid", "x-amz-signature"}  # need no condition
+
+
+@dataclass
+class Form:
+    """The fields before the file, with lower-case names, and the file: it is read like the body of a PUT."""
+
+    fields: Mapping[str, str]
+    file: BodyPartReader
+    sizes: tuple[int, int] = (0, 2**63)  # that the policy allows
+    size: int = 0
+
+    async def readany(self) -> bytes:
+        """The next bytes of the file. S3Error: there are more or fewer than the policy allows."""
+        try:
+            block = await self.file.read_chunk(_READ_BYTES)
+        except ValueError:
+            raise S3Error("IncompleteBody", "The form ended within the file") from None
+        self.size += len(block)
+        if self.size > self.sizes[1]:
+            raise S3Error("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
+        if not block and self.size < self.sizes[0]:
+            raise S3Error("EntityTooSmall", "Your proposed upload is smaller than the minimum allowed size")
+        return block
+
+    @property
+    def key(self) -> str:
+        """Of the new object, never empty: a PUT without a key would be about the bucket."""
+        key = self.fields.get("key")
+        if not key:
+            why = "The file of a form whose key is its name must have one"
+            raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'key'" if key is None else why)
+        return key
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """What a PUT of the file would have."""
+        found = {name: text for name, text in self.fields.items() if name in KEPT or name.startswith("x-amz-meta-")}
+        found |= {name: text for name, text in self.fields.items() if name.startswith(("x-amz-checksum-", *_CHOICES))}
+        if "acl" in self.fields:
+            found["x-amz-acl"] = self.fields["acl"]
+        if "tagging" in self.fields:
+            found[TAGGING] = written_tags(read_tags(read(self.fields["tagging"].encode(), "Tagging"), "object"))
+        return found | {"transfer-encoding": "chunked"}  # the size of the file is unknown
+
+    def claim(self) -> Claim | None:
+        """Who says to have signed the policy; None: there is neither. S3Error: half of them."""
+        fields = self.fields
+        if "policy" not in fields:
+            if fields.keys() & _SIGNS:
+                raise access_denied()
+            return None
+        version = 4 if "x-amz-signature" in fields else 2
+        names = ("x-amz-algorithm", "x-amz-credential") if version == 4 else ("awsaccesskeyid", "signature")
+        for name in names:
+            if not fields.get(name):
+                raise S3Error("InvalidArgument", f"Bucket POST must contain a field named '{name}'")
+        if version == 2:
+            return Claim(fields["awsaccesskeyid"], 2, True, fields["signature"])
+        if fields["x-amz-algorithm"] != ALGORITHM:
+            raise S3Error("InvalidArgument", f"x-amz-algorithm must be {ALGORITHM}")
+        access_key_id, scope = read_credential(fields["x-amz-credential"], "InvalidArgument")
+        return Claim(access_key_id, 4, True, fields["x-amz-signature"], scope=scope)
+
+    def check(self, claim: Claim, secret: str, bucket: str, now_s: float) -> None:
+        """S3Error: the policy is not signed with this secret, or does not allow this upload."""
+        policy = self.fields["policy"]
+        if claim.version == 4:
+            expected = sign(signing_key(secret, claim.scope), policy)
+        else:
+            expected = b64encode(hmac.digest(secret.encode(), policy.encode(), "sha1")).decode()
+        if not hmac.compare_digest(expected.encode(), claim.signature.encode()):
+            raise S3Error("SignatureDoesNotMatch", "The signature of the policy does not match")
+        try:
+            document = json.loads(b64decode(policy))
+            expires = datetime.fromisoformat(document["expiration"])
+            if not document["expiration"].endswith("Z") or "T" not in document["expiration"]:
+                raise ValueError("expiration is no time like 2030-01-31T12:00:00Z")
+            conditions = [each for one in document["conditions"] for each in _read_condition(one)]
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+            raise S3Error("InvalidPolicyDocument", f"Invalid Policy: {error!r}") from None
+        if expires.astimezone(UTC).timestamp() < now_s:
+            raise S3Error("AccessDenied", "Invalid according to Policy: Policy expired.")
+        fields = {**self.fields, "bucket": bucket}
+        left = {name for name in fields if not name.startswith("x-ignore-") and name not in HEADERS} - _SIGNS
+        for kind, name, wanted in conditions:
+            if kind == "content-length-range":
+                self.sizes = max(self.sizes[0], name), min(self.sizes[1], wanted)
+                continue
+            value = fields.get(name, "")
+            if not (value == wanted if kind == "eq" else value.startswith(wanted)):
+                raise S3Error("AccessDenied", f"Invalid according to Policy: Policy Condition failed: {name}")
+            left.discard(name)
+        if left:
+            raise S3Error("AccessDenied", f"Invalid according to Policy: Extra input fields: {', '.join(sorted(left))}")
+
+    def answer(self, stored: S3Response, bucket: str, url: str) -> S3Response:
+        """What the form wants to see when the file is stored as `url`."""
+        etag = stored.headers["etag"]
+        target = urlsplit(self.fields.get("success_action_redirect", self.fields.get("redirect", "")))
+        if target.scheme in ("http", "https") and target.netloc:
+            facts = urlencode({"bucket": bucket, "key": self.key, "etag": etag})
+            query = f"{target.query}&{facts}" if target.query else facts
+            return S3Response(303, {**stored.headers, "location": urlunsplit(target._replace(query=query))})
+        status = self.fields.get("success_action_status", "")
+        if status == "201":
+            body = written("PostResponse", {"Location": url, "Bucket": bucket, "Key": self.key, "ETag": etag}, "")
+            return S3Response(201, {**stored.headers, "location": url, "content-type": "application/xml"}, body)
+        return S3Response(200 if status == "200" else 204, {**stored.headers, "location": url})
+
+
+_QUOTED_NAME = re.compile(r';\s*filename="((?:\\"|[^"])*)"', re.IGNORECASE)
+_CHOICES = ("x-amz-storage-class", "x-amz-server-side-encryption", "x-amz-object-lock-")
+
+
+def _read_condition(one: Any) -> list[tuple[str, Any, Any]]:
+    """Kind, lower-case name of the field, and value; or the least and most bytes of the file. ValueError."""
+    if isinstance(one, dict):
+        if one and all(isinstance(value, str) for value in one.values()):
+            return [("eq", name.lower(), value) for name, value in one.items()]
+    elif len(one) == 3:
+        kind = one[0].lower()
+        if kind == "content-length-range" and 0 <= int(one[1]) <= int(one[2]):
+            return [(kind, int(one[1]), int(one[2]))]
+        if kind in ("eq", "starts-with") and one[1].startswith("$") and isinstance(one[2], str):
+            return [(kind, one[1][1:].lower(), one[2])]
+    raise ValueError(f"invalid condition {json.dumps(one)[:100]}")
+
+
+def _file_name(part: BodyPartReader) -> str:
+    """Without folders. Browsers do not escape backslashes, so the parser would take `a` to be a part of `C:\\a`."""
+    found = _QUOTED_NAME.search(part.headers.get("content-disposition", ""))
+    name = found[1].replace('\\"', '"') if found else part.filename or ""
+    return re.split(r"[/\\]", name)[-1]
+
+
+async def read_form(request: BaseRequest) -> Form:
+    """The fields until the file. S3Error: it is no form, or has no file."""
+    fields: dict[str, str] = {}
+    if not request.headers.get("content-type", "").lower().startswith("multipart/form-data"):
+        raise S3Error("MalformedPOSTRequest", "The body of a POST must be multipart/form-data")
+    try:
+        async with asyncio.timeout(SILENCE_MAX_S):
+            parts = await request.multipart()
+            while isinstance(part := await parts.next(), BodyPartReader) and len(fields) < _FIELDS_MAX:
+                name = (part.name or "").lower()
+                if name == "file":
+                    file = _file_name(part)
+                    return Form({name: text.replace("${filename}", file) for name, text in fields.items()}, part)
+                value = b""
+                while block := await part.read_chunk():
+                    value += block
+                    if len(value) > _FIELD_BYTES_MAX:
+                        raise S3Error("MaxPostPreDataLengthExceeded", "A field before the file is too long")
+                fields[name] = value.decode()
+    except TimeoutError:
+        raise S3Error("RequestTimeout", "The form arrived too slowly") from None
+    except (ValueError, AssertionError, HttpProcessingError) as error:
+        raise S3Error("MalformedPOSTRequest", f"The body is no well-formed multipart/form-data: {error}") from None
+    raise S3Error("InvalidArgument", "POST requires exactly one file upload per request")

@@ -1,0 +1,128 @@
+"""The effect of a layout change before it is made: what moves, what fits, and what would be lost."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from dfs_core.errors import InvalidInput
+from dfs_core.model.capacity import Space, capacities, fit
+from dfs_core.model.ids import NodeId
+from dfs_core.model.layout import Layout
+from dfs_core.model.member import Member, State
+from dfs_core.model.placement import holders
+
+SAMPLE_CHUNKS = 4096  # gives each node's share with an error of a few percent
+
+
+@dataclass(frozen=True, slots=True)
+class MemberEdit:
+    """The changes to one member; None: unchanged."""
+
+    zone: str | None = None
+    capacity: int | None = None
+    state: State | None = None
+    away_ms: int | None = None
+    witness: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NodeShare:
+    """The bytes of chunks placed on a node, before and after the change."""
+
+    node: NodeId
+    before_bytes: int
+    after_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Preview:
+    """The effect of a layout change. Chunks and bytes are estimates unless the sample contains all chunks.
+
+    - **moved**: copies that a node should hold after the change and not before. They are copied first, then deleted.
+    - **usable**: how many bytes can be stored, each in the wanted number of copies, with nodes filled by their shares.
+    - **at risk**: chunks that lose a copy at once, because a node is removed without draining, and keep fewer than a
+      store requires; **lost**: those that keep none.
+    """
+
+    moved_chunks: int
+    moved_bytes: int
+    usable_before: int
+    usable_after: int
+    at_risk_chunks: int
+    lost_chunks: int
+    shares: tuple[NodeShare, ...]
+
+
+def changed(layout: Layout, edits: Mapping[NodeId, MemberEdit], copies: int | None = None) -> Layout:
+    """The layout with these changes. InvalidInput: there is no such member, or the change is not allowed."""
+    unknown = [node for node in edits if layout.member(node) is None]
+    if unknown:
+        raise InvalidInput(f"{unknown[0].short} is not a member; 'dfs-core layout' lists them")
+    members = tuple(_edited(member, edits.get(member.node)) for member in layout.members)
+    return replace(
+        layout, revision=layout.revision + 1, members=members, copies=layout.copies if copies is None else copies
+    )
+
+
+def _edited(member: Member, edit: MemberEdit | None) -> Member:
+    if edit is None:
+        return member
+    member = member if edit.state is None else member.with_state(edit.state)
+    return replace(
+        member,
+        zone=member.zone if edit.zone is None else edit.zone,
+        capacity=member.capacity if edit.capacity is None else edit.capacity,
+        away_ms=member.away_ms if edit.away_ms is None else edit.away_ms,
+        witness=member.witness if edit.witness is None else edit.witness,
+    )
+
+
+def preview(
+    before: Layout,
+    after: Layout,
+    sample: Sequence[tuple[bytes, int]],
+    *,
+    chunks: int,
+    chunk_bytes: int,
+    up: Iterable[NodeId],
+    copies: Mapping[bytes, int] | None = None,
+    spaces: Callable[[Layout], Mapping[NodeId, Space]] = capacities,
+) -> Preview:
+    """The effect of changing the layout from `before` to `after`, for `chunks` chunks of `chunk_bytes` in total.
+
+    Addresses are hashes, so a few thousand of them are a fair sample. The sample is placed with both layouts, and the
+    result is scaled up. `up`: the nodes whose copies can be reached now. `copies`: how many those chunks need for which
+    the setting does not count. `spaces(layout)`: as if nothing was stored.
+    """
+    sampled_bytes = sum(size for _, size in sample)
+    of_chunks = chunks / len(sample) if sample else 0.0
+    of_bytes = chunk_bytes / sampled_bytes if sampled_bytes else 0.0
+    reachable = set(up) - {member.node for member in after.members if not member.listed}
+    moved, moved_bytes, at_risk, lost = 0, 0, 0, 0
+    placed: dict[NodeId, list[int]] = {
+        member.node: [0, 0] for member in before.members if member.stores_chunks and member.listed
+    }
+    for address, size in sample:
+        number = copies.get(address, 0) if copies else 0
+        old, new = holders(address, before, number), holders(address, after, number)
+        for at, nodes in enumerate((old, new)):
+            for node in nodes:
+                placed[node][at] += size
+        came = len(set(new) - set(old))
+        moved, moved_bytes = moved + came, moved_bytes + came * size
+        left = len(reachable.intersection(old))
+        if left < len(old):
+            lost += not left
+            at_risk += 0 < left < before.durable_copies(number)
+    return Preview(
+        moved_chunks=round(moved * of_chunks),
+        moved_bytes=round(moved_bytes * of_bytes),
+        usable_before=fit(before, spaces(before)).stored_bytes,
+        usable_after=fit(after, spaces(after)).stored_bytes,
+        at_risk_chunks=round(at_risk * of_chunks),
+        lost_chunks=round(lost * of_chunks),
+        shares=tuple(
+            NodeShare(node, round(sizes[0] * of_bytes), round(sizes[1] * of_bytes)) for node, sizes in placed.items()
+        ),
+    )

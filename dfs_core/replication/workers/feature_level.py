@@ -1,0 +1,93 @@
+"""The leader's task that raises the cluster's level and sets the copies on vaults.
+
+It also has references counted again where a folder has got another number of copies (`catalog/folder_copies.py`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+
+from dfs_core.advice import UPGRADE, advised, it
+from dfs_core.encoding.commands import PlaceOnVaults, RaiseLevel, Recount
+from dfs_core.model.capacity import capacities, fit
+from dfs_core.model.layout import CHOOSES_COPIES, KEEPS_ON_VAULTS, Layout, members_below, needed_level
+from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.workers.worker import WorkerStats
+
+_log = logging.getLogger(__name__)
+
+
+LOOK_S = 1.0  # as often as reports arrive
+
+VAULT_COPIES = 2
+
+_TIGHT, _ROOMY = 0.95, 0.75  # shares of the space for two copies: one above the first, two below the second
+
+
+class LevelUpkeep:
+    """The worker. Does nothing unless this node leads."""
+
+    name = "level"
+
+    def __init__(self, context: FullContext, levels: Levels) -> None:
+        self._context, self._consensus, self._levels = context, context.consensus, levels
+        self.figures = WorkerStats()
+
+    async def wait(self) -> None:
+        """Wait until the next check."""
+        await self._context.clock.sleep(LOOK_S)
+
+    async def step(self) -> bool:
+        """Check once. True: something was changed."""
+        self.figures.detail = ""
+        if not self._consensus.leads:
+            return False
+        layout, level = await self._levels.read()
+        command = self._raise(layout, level) or await self._place(layout, level) or await self._recount(level)
+        if command is None:
+            return False
+        outcome = await self._consensus.propose(command)
+        self.figures.done += not outcome.reason
+        return not outcome.reason
+
+    def _raise(self, layout: Layout, level: int) -> RaiseLevel | None:
+        wanted = needed_level(layout)
+        levels = self._levels.of_members()
+        if wanted <= level:
+            older = [node for node in members_below(layout, level, levels) if node in levels]
+            if older:
+                names = ", ".join(node.short for node in older)
+                self.figures.detail = advised(
+                    f"{names}: an older dfs than this cluster works with", UPGRADE(it=it(len(older)))
+                )
+            return None
+        if why := self._levels.missing(layout, wanted):
+            self.figures.detail = why
+            return None
+        return self._levels.raising(layout, wanted)
+
+    async def _place(self, layout: Layout, level: int) -> PlaceOnVaults | None:
+        if level < KEEPS_ON_VAULTS or not (layout.vault_copies or needed_level(layout) >= KEEPS_ON_VAULTS):
+            return None
+        counts = await asyncio.to_thread(self._context.catalog.counts)
+        wanted = copies_on_vaults(layout, counts.chunk_bytes + counts.unreferenced_bytes)
+        return PlaceOnVaults(self._context.token(16), wanted) if wanted != layout.vault_copies else None
+
+    async def _recount(self, level: int) -> Recount | None:
+        if level < CHOOSES_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
+            return None
+        return Recount(self._context.token(16))
+
+
+def copies_on_vaults(layout: Layout, stored_bytes: int) -> int:
+    """How many copies of each chunk should be on vaults, for this amount of stored data."""
+    vaults = [member for member in layout.storing() if member.role == "vault"]
+    if replace(layout, vault_copies=VAULT_COPIES).copies_by_kind()[0] < VAULT_COPIES:
+        return VAULT_COPIES  # there is only one vault, or one copy for them
+    alone = replace(layout, members=tuple(vaults), copies=VAULT_COPIES, vault_copies=0)
+    room = fit(alone, capacities(alone)).stored_bytes
+    share = _TIGHT if layout.vault_copies == VAULT_COPIES else _ROOMY
+    return VAULT_COPIES if stored_bytes <= share * room else 1

@@ -1,0 +1,229 @@
+"""What object storage asks of a full node beside files and keys: composing and ending versions, access keys."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from dfs_core.crypto.access_keys import (
+    ID_RANDOM_BYTES,
+    access_key_id,
+    check_given,
+    open_secret,
+    seal_secret,
+    secret_access_key,
+)
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.admin_messages import (
+    AccessEntry,
+    AccessKey,
+    AccessListed,
+    CreateAccess,
+    DeleteAccess,
+    FindAccess,
+    FindLock,
+    ForgetVersion,
+    ListAccess,
+    LockFound,
+    LockKeyVersion,
+    MarkKeyRemoved,
+)
+from dfs_core.encoding.commands import EndVersion, GrantAccess, MarkRemoved, RevokeAccess
+from dfs_core.encoding.control_messages import ComposeFile
+from dfs_core.errors import InvalidInput, KeyNotFound, NotAllowed, Refused, VersionNotFound
+from dfs_core.limits import PARTS_MAX
+from dfs_core.model.ids import VersionId, check_key
+from dfs_core.model.layout import LIMITS_RIGHTS, LOCKS_VERSIONS, SERVES_OBJECTS, TAKES_SECRETS
+from dfs_core.model.manifest import attributes_of
+from dfs_core.model.version import stored_mode
+from dfs_core.replication.files.version_operations import FileCopier
+from dfs_core.replication.files.writer import FileWriter, StoreRequest
+from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.feature_level import Levels
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.files import Transfers
+from dfs_core.server.api.keys import Lookup, catch_up_or_fail
+from dfs_core.server.api.object_lock import ObjectLockApi
+from dfs_core.transport.exchange import Exchange
+
+ADVICE = "'dfs-core access list' lists the access keys"
+
+
+class ObjectsApi:
+    """Handlers for clients that use the cluster as object storage."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        lookup: Lookup,
+        copier: FileCopier,
+        writer: FileWriter,
+        transfers: Transfers,
+        levels: Levels,
+        locking: ObjectLockApi,
+    ) -> None:
+        self._catalog, self._clock, self._locking = context.catalog, context.clock, locking
+        self._lookup, self._copier, self._writer = lookup, copier, writer
+        self._transfers, self._levels = transfers, levels
+
+    @answers(ComposeFile)
+    async def _compose_file(self, exchange: Exchange, request: ComposeFile) -> None:
+        if not 0 < len(request.parts) <= PARTS_MAX:
+            raise InvalidInput(f"a file is composed of 1 to {PARTS_MAX} parts")
+        attributes = attributes_of(request.attributes)
+        key, version_id = check_key(request.key), VersionId(request.id)
+        if attributes or len(request.parts) > 1:
+            await self._levels.reach(SERVES_OBJECTS)
+        sources = await self._lookup.find_all([(part.key, part.version) for part in request.parts])
+        store = StoreRequest(
+            key=key,
+            version_id=version_id,
+            size=sum(source.head.size for source in sources),
+            mtime_ns=request.mtime_ns,
+            mode=stored_mode(request.mode),
+            expects=request.expects,
+            attributes=lambda: attributes,
+            content_hash=request.hash,
+        )
+        cancelled = f"composing {key!r} was cancelled; nothing was stored"
+        copies = len(request.parts) == 1  # nothing moves
+        running = self._transfers.running("store", key, store.size, exchange, cancelled, listed=not copies)
+        async with running as transfer:
+            composed = await self._copier.compose(store, sources, transfer.moved)
+        await exchange.respond(composed)
+
+    @answers(MarkKeyRemoved)
+    async def _mark_removed(self, exchange: Exchange, request: MarkKeyRemoved) -> None:
+        await self._levels.reach(LOCKS_VERSIONS)
+        wall_ms = int(self._clock.wall() * 1000)
+        await self._writer.decide(
+            MarkRemoved(self._writer.command_id(), check_key(request.key), wall_ms, request.expects)
+        )
+
+    @answers(FindLock)
+    async def _find_lock(self, exchange: Exchange, request: FindLock) -> None:
+        await exchange.respond(LockFound(*await asyncio.to_thread(self._catalog.lock, request.version)))
+
+    @answers(LockKeyVersion)
+    async def _lock_version(self, exchange: Exchange, request: LockKeyVersion) -> None:
+        await self._locking.lock(request)
+
+    @answers(ForgetVersion)
+    async def _forget_version(self, exchange: Exchange, request: ForgetVersion) -> None:
+        await self._levels.reach(SERVES_OBJECTS)
+        command = EndVersion(self._writer.command_id(), check_key(request.key), request.version, request.bypass)
+        try:
+            await self._writer.decide(command)
+        except Refused as error:
+            if error.reason == "missing":
+                raise VersionNotFound(request.key, request.version) from error
+            raise
+
+
+class AccessApi:
+    """Handlers for access keys."""
+
+    def __init__(
+        self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: Levels
+    ) -> None:
+        self._consensus, self._catalog, self._cluster = context.consensus, context.catalog, context.cluster
+        self._clock, self._events = context.clock, context.events
+        self._writer, self._secrets, self._levels = writer, secrets, levels
+
+    @answers(CreateAccess)
+    async def _create(self, exchange: Exchange, request: CreateAccess) -> None:
+        if request.prefix and not request.bucket:
+            raise InvalidInput("a prefix needs a bucket: add --bucket")
+        secrets, given, sealed = self._secrets(), request.access_key_id, b""
+        if given or request.secret_access_key:
+            check_given(given, request.secret_access_key)
+            sealed = seal_secret(
+                request.secret_access_key,
+                key_id=given,
+                secrets=secrets,
+                epoch=secrets.current,
+                cluster_id=self._cluster,
+            )
+        limited = request.can or request.prefix
+        await self._levels.reach(TAKES_SECRETS if given else LIMITS_RIGHTS if limited else SERVES_OBJECTS)
+        command = GrantAccess(
+            id=self._writer.command_id(),
+            access_key_id=given or access_key_id(self._writer.command_id()[:ID_RANDOM_BYTES], request.public),
+            name=request.name,
+            read_only=request.read_only,
+            bucket=request.bucket,
+            epoch=secrets.current,
+            wall_ms=int(self._clock.wall() * 1000),
+            can=request.can,
+            prefix=request.prefix,
+            made_by=exchange.link.peer.digest if exchange.link.peer else b"",
+            sealed=sealed,
+        )
+        await self._writer.decide(command)
+        self._events.record("info", f"access key {command.access_key_id} was created for {command.name!r}")
+        derived = secret_access_key(command.access_key_id, secrets=secrets, epoch=command.epoch)
+        await exchange.respond(
+            AccessKey(
+                command.name,
+                command.access_key_id,
+                request.secret_access_key or derived,
+                command.read_only,
+                command.bucket,
+                command.can,
+                command.prefix,
+            )
+        )
+
+    @answers(ListAccess)
+    async def _list(self, exchange: Exchange, request: ListAccess) -> None:
+        stale = not await self._consensus.catch_up()
+        keys = await asyncio.to_thread(self._catalog.access_keys)
+        entries = [
+            AccessEntry(
+                key.name,
+                key.access_key_id,
+                key.read_only,
+                key.bucket,
+                key.stored_ms,
+                key.can,
+                key.prefix,
+                key.made_by.hex(),
+            )
+            for key in keys
+        ]
+        await exchange.respond(AccessListed(entries, stale))
+
+    @answers(DeleteAccess)
+    async def _delete(self, exchange: Exchange, request: DeleteAccess) -> None:
+        await catch_up_or_fail(self._consensus)
+        keys = await asyncio.to_thread(self._catalog.access_keys)
+        found = [key for key in keys if key.access_key_id == request.key] or [
+            key for key in keys if key.name == request.key
+        ]
+        if not found:
+            raise KeyNotFound(request.key, ADVICE)
+        await self._writer.decide(RevokeAccess(self._writer.command_id(), found[0].access_key_id))
+        self._events.record("info", f"access key {found[0].access_key_id} of {found[0].name!r} was revoked")
+
+    @answers(FindAccess)
+    async def _find(self, exchange: Exchange, request: FindAccess) -> None:
+        """From this node's catalog, which every access passes: the log is asked only for an unknown id."""
+        found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
+        if not found:
+            await self._consensus.catch_up()
+            found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
+        if not found:
+            raise KeyNotFound(request.access_key_id, ADVICE)
+        (key,) = found
+        if (key.can or key.prefix) and not request.limits:
+            raise NotAllowed("this key has limits that an older gateway does not know: start 'dfs-core serve' again")
+        if key.sealed:
+            secret = open_secret(
+                key.sealed, key_id=key.access_key_id, secrets=self._secrets(), cluster_id=self._cluster
+            )
+        else:
+            secret = secret_access_key(key.access_key_id, secrets=self._secrets(), epoch=key.epoch)
+        await exchange.respond(
+            AccessKey(key.name, key.access_key_id, secret, key.read_only, key.bucket, key.can, key.prefix)
+        )

@@ -1,0 +1,123 @@
+"""The audit of all chunks of the cluster, on a full node, and the questions that it answers."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from dfs_core.catalog.apply import Applier
+from dfs_core.encoding.admin_messages import AskItems, ItemsListed, ListItems
+from dfs_core.encoding.control_messages import Drilled
+from dfs_core.errors import InvalidInput, NotLeader
+from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.health import SealedCatalog
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.chunks.inventory import Reports
+from dfs_core.replication.files.under_replicated import short_versions
+from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.workers.audit import Audit, Notices
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.follower_lag import Followers
+from dfs_core.server.maintenance.health import HealthSharer
+from dfs_core.transport.exchange import Exchange
+
+ITEMS_TIMEOUT_S = 10.0
+
+ONLY_ON_TIMEOUT_S = 50.0  # all references are read: some seconds per million; the client waits a little longer
+
+ONLY_ON_CHUNKS_MAX = 65_536  # enough to name some of the files
+
+
+class AuditService:
+    """Builds the audit, which is a background worker."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        healing: ChunkService,
+        applier: Applier,
+        sealed: Callable[[], SealedCatalog] = SealedCatalog,
+        drilled: Callable[[], Drilled] = Drilled,
+        spares: Callable[[], frozenset[NodeId]] = frozenset,
+    ) -> None:
+        """`sealed()`: the newest catalog snapshot that vaults know. `drilled()`: the last test of a restore."""
+        self._consensus, self._catalog = context.consensus, context.catalog
+        self._members, self._peers = context.members, context.peers
+        reports = Reports(node=context.node, inventory=healing.inventory, store=healing.store, peers=context.peers)
+        sharer = HealthSharer(
+            context,
+            healing.board,
+            without_space=healing.without_space,
+            behind=Followers(context).behind,
+            sealed=sealed,
+            drilled=drilled,
+        )
+        notices = Notices(
+            context,
+            own=healing.take,
+            nonce=reports.nonce_of,
+            condemned_at=lambda: applier.condemned_at,
+            chooses_copies=lambda: applier.chooses_copies,
+        )
+        self.audit = Audit(
+            context,
+            touched=applier.take_touched,
+            reports=reports,
+            notices=notices,
+            audited=sharer.share,
+            without_space=healing.without_space,
+            spares=spares,
+        )
+        healing.board.follow(context.consensus.why_undecided)
+        healing.audit_all = self.audit.look_again
+
+    @answers(AskItems)
+    async def _ask_items(self, exchange: Exchange, request: AskItems) -> None:
+        if not self._consensus.leads:
+            leader = self._consensus.leader
+            raise NotLeader(str(leader) if leader else "")
+        await exchange.respond(await self._items(request))
+
+    @answers(ListItems)
+    async def _list_items(self, exchange: Exchange, request: ListItems) -> None:
+        await exchange.respond(await self._ask(AskItems(request.key, request.version, request.limit), ITEMS_TIMEOUT_S))
+
+    async def only_on(self, node: NodeId, limit: int) -> ItemsListed:
+        """Some versions that would be lost with `node`, at most `limit`. None if there are no items and the key is
+        empty.
+
+        NotLeader: the leader has not counted all copies yet. NoMajority. PeerError: a node did not answer.
+        """
+        return await self._ask(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
+
+    async def _ask(self, asked: AskItems, timeout_s: float) -> ItemsListed:
+        leader = self._consensus.leader
+        if leader is None:
+            raise self._consensus.no_majority()
+        if self._consensus.leads:
+            return await self._items(asked)
+        reply = await self._peers.call(leader, asked, timeout_s=timeout_s)
+        assert isinstance(reply, ItemsListed)
+        return reply
+
+    async def _items(self, request: AskItems) -> ItemsListed:
+        if not 0 < request.limit <= LIST_PAGE_MAX:
+            raise InvalidInput(f"a page has 1 to {LIST_PAGE_MAX} items, not {request.limit}")
+        lost: frozenset[bytes] = frozenset()
+        if request.only_on:
+            node = NodeId.parse(request.only_on)
+            short = {address.digest: 1 for address in await self.audit.only_on({node}, ONLY_ON_CHUNKS_MAX)}
+        else:
+            short, lost = self.audit.short(), self.audit.lost()
+        return await asyncio.to_thread(
+            short_versions,
+            self._catalog,
+            short,
+            lost=lost,
+            wanted=self._members.layout.copies,
+            key=request.key,
+            version=request.version,
+            limit=request.limit,
+        )

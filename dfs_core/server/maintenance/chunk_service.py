@@ -1,0 +1,352 @@
+"""The chunks of one node, also of a vault, and the background workers that repair and check them.
+
+A full node adds its own workers with `follow`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+
+from dfs_core.advice import FREE_DISK, RESUME, advised
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.encoding.control_messages import ChunkDamaged
+from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
+from dfs_core.errors import StoreError
+from dfs_core.limits import SEALED_BYTES_MAX
+from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.budget import Bandwidth
+from dfs_core.replication.chunks.gc_fence import Fence, VoterVerdicts
+from dfs_core.replication.chunks.inventory import Inventory
+from dfs_core.replication.chunks.manager import ChunkManager
+from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
+from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.workers.resync import Mover, PendingCopies, Rebalance, Resync, Surplus
+from dfs_core.replication.workers.scrub import Scrub
+from dfs_core.replication.workers.worker import Worker, WorkerPool
+from dfs_core.server.api.dispatch import Dispatcher
+from dfs_core.server.api.settings import AgreedSettings
+from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.maintenance.health import HealthBoard
+from dfs_core.server.maintenance.repair import WorkersApi
+from dfs_core.server.peer_api import CopiesApi
+from dfs_core.store.base import ChunkStore
+from dfs_core.store.durable_io import DiskReserve
+from dfs_core.store.node_state import NodeState, ResyncQueue
+
+_log = logging.getLogger(__name__)
+
+
+LOOK_S = 1.0
+
+
+class DiskSpace:
+    """Checks every second whether the disk has space.
+
+    A full disk does not stop the node: new chunks go to other nodes, the log uses the reserve (`store/durable_io.py`),
+    and when that is used up, the log waits. Once there is space, missing copies are fetched at once, without
+    waiting for their backoff.
+    """
+
+    def __init__(
+        self, context: NodeContext, reserve: DiskReserve, store: ChunkStore, returned: Callable[[], Awaitable[None]]
+    ) -> None:
+        """`returned` is called when there is space again."""
+        self._events, self._clock, self._context = context.events, context.clock, context
+        self._reserve, self._store, self._returned = reserve, store, returned
+        self._full = self._given_up = False
+
+    def _offers(self) -> bool:
+        """False: this node is to store nothing, and its lack of space is no problem."""
+        own = self._context.members.member(self._context.node)
+        return own is None or own.stores_chunks
+
+    def alarm(self) -> list[str]:
+        """The problem in words; empty while there is space."""
+        if self._given_up:
+            return [advised("the disk or quota of this node is full of other data", FREE_DISK())]
+        return ["this node has no space for chunks; new chunks go to other nodes"] if self._full else []
+
+    def refused(self) -> None:
+        """Called when a write of log or catalog found no space: use the reserve. Blocks. StoreError."""
+        self._reserve.give_up()
+
+    async def run(self) -> None:
+        """Check every second, until cancelled."""
+        while True:
+            await self._clock.sleep(LOOK_S)
+            await self.look()
+
+    async def look(self) -> None:
+        """Check now. Call it before the first report: the reserve takes space that others would count as free."""
+        try:
+            await self.check()
+        except StoreError as error:
+            _log.warning("the free disk space cannot be read: %s", error)
+
+    async def check(self) -> None:
+        """Check now, and report a change. StoreError."""
+        self._given_up = not await asyncio.to_thread(self._reserve.adjust)
+        # Twice the space at which the disk counts as full, so that one deleted chunk does not end the alarm.
+        margin_bytes = 2 * SEALED_BYTES_MAX if self._full else 0
+        full = self._offers() and (await self._store.usage()).free_bytes <= margin_bytes
+        if full == self._full:
+            return
+        self._full = full
+        if full:
+            self._events.record("warning", "this node has no space left for chunks; new chunks go to other nodes")
+        else:
+            self._events.record("info", "this node has space again and fetches missing chunks")
+            await self._returned()
+
+
+SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now`
+
+SHOW_DELAYS = ("scrub", "snapshot")  # workers whose delay `status` shows anyway
+
+DAMAGED_KEPT = 10_000  # damaged copies whose replacement is reported one by one
+
+
+class ChunkService:
+    """Builds the workers; `crew.run` runs them."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        *,
+        facts: NodeFacts,
+        state: NodeState,
+        store: ChunkStore,
+        inventory: Inventory,
+        capacity_bytes: int,
+        reserve: DiskReserve | None = None,
+    ) -> None:
+        """`capacity_bytes`: the capacity with which the store was opened; the layout may have another one by now."""
+        self._context, self._facts, self._capacity_bytes = context, facts, capacity_bytes
+        self._events, self._peers, self._members = context.events, context.peers, context.members
+        self.state, self.store, self.inventory = state, store, inventory
+        self.board = HealthBoard(context)
+        self.owed = PendingCopies(context, ResyncQueue(state), self._set_length)
+        self.fence = Fence(
+            store=store,
+            kept=state,
+            clock=context.clock,
+            # a full node replaces this by its own catalog
+            source=VoterVerdicts(context.peers, context.members),
+            slowest=self._slowest_fence,
+            carried_out=self._carried_out,
+            forget=self.owed.forget,
+        )
+        facts.fence = self.fence.up_to
+        self._replacing: dict[Address, None] = {}
+        self._catalog: CatalogReader | None = None
+        self.audit_all: Callable[[], None] = _nothing
+        self.agreed = AgreedSettings(lambda: _of_full_nodes(facts, context.members))
+        self.locks = AddressLocks()
+        self.chunks = ChunkManager(
+            node=context.node,
+            store=store,
+            peers=context.peers,
+            layout=lambda: context.members.layout,
+            fence=self.fence,
+            damaged=self._damaged,
+            missed=self._missed,
+        )
+        self.crew = WorkerPool(context, state)
+        self._add_workers()
+        repair = self._repair_api()
+        self.take = repair.take  # for notices of the leader to itself
+        self._apis = (
+            self.board,
+            self._upkeep_api(),
+            repair,
+        )
+        self.room = DiskSpace(context, reserve, store, self.hurry) if reserve else None
+        facts.alarms += [self.scrub.alarm, self._paused, *([self.room.alarm] if self.room else [])]
+        context.members.listen(self._layout_changed)
+
+    def _paused(self) -> list[str]:
+        """The paused workers, in words: a pause survives restarts and is easily forgotten."""
+        paused = [each.name for each in self.crew.listing() if each.paused and each.name not in SHOW_DELAYS]
+        return [advised(f"the worker {name} is paused", RESUME(name=name)) for name in paused]
+
+    def _repair_api(self) -> CopiesApi:
+        return CopiesApi(
+            self._context,
+            store=self.store,
+            inventory=self.inventory,
+            locks=self.locks,
+            owed=self.owed,
+            release=self._release,
+            damaged_here=self.damaged_here,
+            fence=self.fence.reach,
+            hurry=self.hurry,
+        )
+
+    def _upkeep_api(self) -> WorkersApi:
+        return WorkersApi(self._context, scrub=self.scrub, crew=self.crew, hurry=self.hurry)
+
+    def _layout_changed(self, known: MembersKnown) -> None:
+        """Follow the capacity of this node in the layout."""
+        member = self._members.member(self._facts.node)
+        if member is not None and member.capacity != self._capacity_bytes:
+            self._capacity_bytes = member.capacity
+            self.store.set_capacity(member.capacity)
+
+    def _add_workers(self) -> None:
+        mover = Mover(
+            self._context,
+            store=self.store,
+            chunks=self.chunks,
+            bandwidth=Bandwidth(self._context.clock, lambda: self.agreed.repair_bytes_s),
+            restored=self._restored,
+            referenced=self._referenced,
+        )
+        self.surplus = Surplus(
+            self._context,
+            store=self.store,
+            locks=self.locks,
+            newest=lambda: self.fence.newest,
+            owe=self.owed.owe,
+            referenced=self._referenced,
+            chunks=self.chunks,
+        )
+        self.resync = Resync(owed=self.owed, mover=mover, members=self._members)
+        self.rebalance = Rebalance(owed=self.owed, mover=mover, surplus=self.surplus, members=self._members)
+        self.crew.add(self.resync, pace=0.0)  # missing copies are the most urgent work
+        self.scrub = Scrub(
+            self._context,
+            store=self.store,
+            state=self.state,
+            period_ms=lambda: self.agreed.scrub_ms,
+            damaged_here=self.damaged_here,
+            passed=self.inventory.compare,
+        )
+        self.scrub.follow(self.state.check)
+        self.verifier = Verifier(
+            node=self._facts.node,
+            store=self.store,
+            chunks=self.chunks,
+            peers=self._peers,
+            members=self._members,
+            damaged_here=self.damaged_here,
+            owe=self.owed.owe,
+        )
+        self.crew.add(self.rebalance)
+        self.crew.add(self.scrub, pace=SCRUB_PACE)
+
+    def serve(self, dispatcher: Dispatcher) -> None:
+        """Register the handlers about workers and copies."""
+        for api in self._apis:
+            dispatcher.add(api)
+
+    def follow(self, catalog: CatalogReader, workers: Sequence[Worker]) -> None:
+        """Add what only a full node has: its workers, and its catalog, which names the chunks that are still needed."""
+        self._catalog = catalog
+        self.scrub.follow(catalog.check)
+        for worker in workers:
+            self.crew.add(worker)
+
+    async def damaged_here(self, address: Address, text: str) -> None:
+        """Set aside a damaged copy of this node, and fetch a good one."""
+        self._damaged(self._facts.node, address, text)
+        if len(self._replacing) < DAMAGED_KEPT:
+            self._replacing[address] = None
+        try:
+            await self.store.quarantine(address)
+        finally:  # repair tries again what failed, for example on a full disk
+            self.owed.owe(address, self._facts.node)
+
+    async def examine(self, address: Address) -> None:
+        """Read a copy of this node, and replace it if it is damaged. StoreError: the disk cannot be read."""
+        await reread(self.store, address, self.damaged_here)
+
+    def pass_on(self, addresses: Sequence[Address], sender: NodeId | None, copies: int = 0) -> None:
+        """Send chunks to their other holders, unless these have them by then. `copies`: as in StoreChunk."""
+        for address in addresses:
+            for node in holders(address.digest, self._members.layout, copies):
+                if node not in (sender, self._facts.node):
+                    self._missed(address, node)
+
+    async def hurry(self) -> None:
+        """Start all waiting repairs now; on the leader, also audit everything."""
+        self.owed.hurry()
+        self.surplus.hurry()
+        for worker in (self.resync, self.rebalance):
+            self.crew.hurry(worker.name)
+        self.audit_all()
+
+    async def close(self) -> None:
+        """Stop the background work."""
+        await self.chunks.close()
+
+    def _release(self, addresses: list[Address], as_of: int, copies: bytes) -> None:
+        self.surplus.release(addresses, as_of, copies)
+        self.rebalance.wake()
+
+    async def _referenced(self, addresses: Sequence[Address]) -> list[bool]:
+        if self._catalog is None:
+            return [True] * len(addresses)
+        counts = await asyncio.to_thread(self._catalog.references, [address.digest for address in addresses])
+        return [counts.get(address.digest, 0) > 0 for address in addresses]
+
+    def _damaged(self, node: NodeId, address: Address, text: str) -> None:
+        self._facts.damaged += 1
+        self._events.publish(ChunkDamaged(str(node), str(address), text))
+        self._events.record(
+            "error", (f"a damaged copy of chunk {address.short} was found on {node.short}; it is being replaced")
+        )
+
+    def _restored(self, address: Address, size: int) -> None:
+        self._facts.moved(size, 0)  # the sending node counts it as served
+        if self._replacing.pop(address, self) is None:
+            self._events.record("info", f"the damaged copy of chunk {address.short} on this node was replaced")
+
+    def _missed(self, address: Address, holder: NodeId) -> None:
+        """Give this holder its copy later. The audit tells one that comes and goes what it lacks when it is back."""
+        if holder not in self._members.layout.guests or holder in self._peers.alive():
+            self.owed.owe(address, holder)
+
+    def _slowest_fence(self) -> int:
+        """The lowest deletion index among this node and the reachable nodes that store chunks, as they reported it."""
+        reports = self._facts.reports
+        others = [
+            reports[node].fence if node in reports else 0
+            for node in self._peers.alive()
+            if (member := self._members.member(node)) is not None and member.stores_chunks
+        ]
+        return min([self.fence.up_to, *others])
+
+    def without_space(self) -> list[NodeId]:
+        """Reachable nodes without space for chunks, as they reported it."""
+        reports = self.reports_here()
+        return [
+            each.node for each in self._members.layout.storing() if each.node in reports and not reports[each.node].free
+        ]
+
+    def reports_here(self) -> dict[NodeId, NodeReport]:
+        """The newest report of each reachable node, and of this one."""
+        alive = self._peers.alive()
+        reports = {node: report for node, report in self._facts.reports.items() if node in alive}
+        return reports | ({self._facts.node: self._facts.own_report} if self._facts.own_report is not None else {})
+
+    def _carried_out(self, index: int, chunks: int) -> None:
+        self._facts.fence = index
+        if chunks:
+            self._events.record("info", f"{chunks} chunks without references were deleted (log entry {index})")
+
+    def _set_length(self, length: int) -> None:
+        self._facts.resync_length = length
+
+
+def _nothing() -> None:
+    """Only the leader audits."""
+
+
+def _of_full_nodes(facts: NodeFacts, members: MemberList) -> list[NodeReport]:
+    """The reports of peers that the member list calls full: each peer writes its role itself."""
+    full = {member.node for member in members.layout.members if member.holds_secrets}
+    return [report for node, report in facts.reports.items() if node in full]

@@ -1,0 +1,87 @@
+"""Garbage collection on a full node: its worker, and requests about it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from dfs_core.encoding.control_messages import CollectNow, CollectReported, PendingFree
+from dfs_core.encoding.peer_messages import AskVerdicts, VerdictTold
+from dfs_core.model.ids import Address
+from dfs_core.replication.chunks.gc_fence import Fence
+from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.workers.gc import GcWorker
+from dfs_core.replication.workers.orphans import OrphanTracker
+from dfs_core.server.api.dispatch import answers
+from dfs_core.store.node_state import NodeState
+from dfs_core.transport.exchange import Exchange
+
+ROUNDS_MAX = 256  # for one request; the worker continues
+
+
+class GcService:
+    """Builds the worker."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        fence: Fence,
+        state: NodeState,
+        unknown: Callable[[int, Address | None], Sequence[tuple[Address, int]]],
+        forbidden: Callable[[], str],
+    ) -> None:
+        """`unknown` as for `GcWorker`. `forbidden()`: why nothing may be collected at the moment; empty if it may."""
+        self._context, self._catalog, self._fence, self._forbidden = context, context.catalog, fence, forbidden
+        strays = OrphanTracker(state, context.catalog, context.clock)
+        self.worker = GcWorker(context, unknown=unknown, strays=strays, slowest=self.slowest, forbidden=forbidden)
+
+    def slowest(self) -> int:
+        """The log index up to which all nodes have carried out deletions, except nodes that are out or removed.
+
+        0 while one of them has not reported. A reported index stays true, because the node has it on disk.
+        """
+        reports, own = self._context.reports, self._context.node
+        fences = [self._fence.up_to]
+        for member in self._context.members.layout.members:
+            if member.stores_chunks and member.state not in ("out", "removed") and member.node != own:
+                fences.append(reports[member.node].fence if member.node in reports else 0)
+        return min(fences)
+
+    def pending(self) -> PendingFree:
+        """The chunks that will be deleted. Blocks. StoreError."""
+        pending = self._catalog.pending(self.slowest())
+        next_s = -1.0
+        cluster = self._catalog.cluster() if pending.oldest_ms >= 0 else None
+        if cluster is not None:
+            next_s = max(0, pending.oldest_ms + cluster.settings["grace_ms"] - cluster.log_ms) / 1000
+        return PendingFree(
+            chunks=pending.unreferenced + pending.condemned,
+            bytes=pending.unreferenced_bytes + pending.condemned_bytes,
+            condemned_chunks=pending.condemned,
+            condemned_bytes=pending.condemned_bytes,
+            next_s=next_s,
+        )
+
+    @answers(AskVerdicts)
+    async def _ask_verdicts(self, exchange: Exchange, request: AskVerdicts) -> None:
+        verdict = await asyncio.to_thread(self._catalog.verdict, request.since)
+        await exchange.respond(VerdictTold(verdict.index, b"".join(verdict.addresses)))
+
+    @answers(CollectNow)
+    async def _collect(self, exchange: Exchange, request: CollectNow) -> None:
+        await self._context.consensus.catch_up()
+        chunks, size_bytes = await asyncio.to_thread(self._due)
+        off = self._forbidden()
+        if not request.dry_run and not off:
+            for _ in range(ROUNDS_MAX):
+                if not await self.worker.round():
+                    break
+        pending = await asyncio.to_thread(self.pending)
+        await exchange.respond(CollectReported(chunks, size_bytes, pending, off))
+
+    def _due(self) -> tuple[int, int]:
+        cluster = self._catalog.cluster()
+        return (
+            self._catalog.collectable(cluster.log_ms - cluster.settings["grace_ms"]) if cluster is not None else (0, 0)
+        )

@@ -1,0 +1,183 @@
+"""The health of the cluster: the leader counts and reports it, every node shows the latest report with its age."""
+
+from __future__ import annotations
+
+import datetime
+from collections.abc import Callable
+
+import msgspec
+
+from dfs_core.advice import RESTORE, START, advised
+from dfs_core.encoding.admin_messages import GetHealth, HealthChanged, HealthFound, HealthReport, ShareHealth
+from dfs_core.encoding.control_messages import Drilled, Repair, VaultCover
+from dfs_core.model.health import HEALTHY, LOST, STATES, SealedCatalog, Totals, as_seen, judge_cluster, restorable
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.workers.audit import Audit, RepairProgress
+from dfs_core.server.api.dispatch import answers
+from dfs_core.transport.exchange import Exchange
+
+SHARE_S = 1.0  # between two different reports
+
+REPEAT_S = 3.0  # between two equal reports, which show that the leader still counts
+
+SILENT_S = 12.0  # of silence, after which a vault assumes that there is no leader
+
+LOOK_S = 1.0
+
+LASTS_S = 10.0  # until a worse state is recorded
+
+_LEVELS = ("info", "warning", "error", "error")
+
+
+class HealthBoard:
+    """The latest report. Reports are ordered by the leader's term, then by their number."""
+
+    def __init__(self, context: NodeContext) -> None:
+        self._clock, self._events = context.clock, context.events
+        self._report, self._heard_at = HealthReport(), context.clock.now()
+        self._shown = ""
+        self._leaderless: Callable[[], str] | None = None
+
+    def follow(self, leaderless: Callable[[], str]) -> None:
+        """`leaderless()`: why there is no leader; empty if there is one. A vault only notices that reports are
+        missing.
+        """
+        self._leaderless = leaderless
+
+    def receive(self, report: HealthReport) -> None:
+        """Take over a report, unless it is older or from an earlier leader."""
+        if report.state not in STATES or (report.term, report.number) < (self._report.term, self._report.number):
+            return
+        self._report, self._heard_at = report, self._clock.now()
+
+    def seen(self) -> HealthFound:
+        """The report, its age, and what follows from both."""
+        heard = bool(self._report.state)
+        silent_s = self._clock.now() - self._heard_at
+        state, reasons = as_seen(self._report.state, self._report.reasons, silent_s, leaderless=self._why(silent_s))
+        reasons = [self._events.named(reason) for reason in reasons]
+        return HealthFound(self._report, state, reasons, silent_s if heard else -1.0)
+
+    @answers(GetHealth)
+    async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
+        await exchange.respond(self.seen())
+
+    def _why(self, silent_s: float) -> str:
+        if self._leaderless is not None:
+            return self._leaderless()
+        if silent_s < SILENT_S:
+            return ""
+        return advised(f"no leader has reported for {silent_s:.0f} s", START(it="the full nodes"), RESTORE())
+
+    async def run(self) -> None:
+        """Tell watchers when the state changes, until cancelled.
+
+        The list of events gets a worse state once it has lasted, since nodes that start or join are missing for a
+        moment, and a better one if the worse one is there.
+        """
+        recorded, worse_at = "", self._clock.now()
+        while True:
+            found, now = self.seen(), self._clock.now()
+            if found.state != self._shown:
+                if self._shown:
+                    self._events.publish(HealthChanged(self._shown, found.state, found.reasons))
+                self._shown = found.state
+            worse = STATES.index(found.state) - STATES.index(recorded or HEALTHY)
+            if worse <= 0:
+                worse_at = now
+            if worse < 0 or (worse > 0 and (found.state == LOST or now - worse_at >= LASTS_S)):
+                before = f" (before: {recorded})" if recorded else ""
+                text = "; ".join((f"the cluster is {found.state}{before}", *found.reasons))
+                self._events.record(_LEVELS[STATES.index(found.state)], text)
+                recorded = found.state
+            elif found.state == HEALTHY:
+                recorded = HEALTHY
+            await self._clock.sleep(LOOK_S)
+
+
+def in_words(drilled: Drilled) -> str:
+    """The result of the last test of a restore."""
+    on = f"{datetime.datetime.fromtimestamp(drilled.at_ms / 1000, datetime.UTC):%Y-%m-%d}"
+    if drilled.ok:
+        return f"a test on {on} could restore all {drilled.files:,} files"
+    return f"a test on {on} failed: {drilled.text}"
+
+
+class HealthSharer:
+    """On the leader: makes a report from the audit's counts and sends it to all nodes."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        board: HealthBoard,
+        *,
+        without_space: Callable[[], list[NodeId]],
+        sealed: Callable[[], SealedCatalog] = SealedCatalog,
+        drilled: Callable[[], Drilled] = Drilled,
+        behind: Callable[[], list[NodeId]] = list,
+    ) -> None:
+        """`without_space()`: the nodes that have none for chunks. `sealed()`: the newest catalog snapshot that vaults
+        know. `drilled()`: the last test of a restore. `behind()`: the nodes that do not follow the log.
+        """
+        self._node, self._members, self._peers = context.node, context.members, context.peers
+        self._clock, self._consensus = context.clock, context.consensus
+        self._board, self._without_space = board, without_space
+        self._sealed, self._drilled, self._behind = sealed, drilled, behind
+        self._progress = RepairProgress()
+        self._report = HealthReport()
+        self._told: frozenset[NodeId] = frozenset()
+        self._shared_at = -REPEAT_S
+
+    def share(self, audit: Audit) -> None:
+        """Called after each step of the audit. Sends a changed report once a second, an unchanged one every three
+        seconds.
+        """
+        now = self._clock.now()
+        if now - self._shared_at < SHARE_S:
+            return
+        alive = self._peers.alive()
+        report = self._make(audit, now)
+        same = msgspec.structs.replace(report, number=self._report.number) == self._report and alive == self._told
+        if same and now - self._shared_at < REPEAT_S:
+            return
+        self._report, self._told, self._shared_at = report, alive, now
+        self._board.receive(report)
+        for node in sorted(alive):
+            self._peers.notify(node, ShareHealth(report))
+
+    def _make(self, audit: Audit, now: float) -> HealthReport:
+        totals = audit.totals()
+        reachable = self._peers.alive() | {self._node}
+        state, reasons = judge_cluster(
+            totals, self._members.layout, reachable, audit.counting(), self._without_space(), self._behind()
+        )
+        return HealthReport(
+            state=state,
+            reasons=reasons,
+            term=self._consensus.term,
+            number=self._report.number + 1,
+            chunks=totals.chunks,
+            bytes=totals.chunk_bytes,
+            copies_found=totals.histogram(),
+            under_chunks=totals.under,
+            under_bytes=totals.under_bytes,
+            absent_chunks=totals.absent,
+            lost_chunks=totals.lost,
+            surplus_copies=totals.surplus,
+            unknown_chunks=totals.unknown_chunks,
+            unknown_bytes=totals.unknown_bytes,
+            uncounted_buckets=totals.uncounted_buckets,
+            repair=self._progress.at(now, totals.left, totals.left_bytes) if not totals.uncounted_buckets else Repair(),
+            vaults=self._vault_cover(totals),
+        )
+
+    def _vault_cover(self, totals: Totals) -> VaultCover:
+        layout, sealed = self._members.layout, self._sealed()
+        full = sum(each.holds_secrets for each in layout.members)
+        missing = -1 if totals.uncounted_buckets else totals.off_vaults
+        answer, text = restorable(len(layout.vaults), full, missing, sealed)
+        drilled, vaults = self._drilled(), len(layout.vaults)
+        if drilled.at_ms and vaults:
+            text += f"; {in_words(drilled)}"
+        return VaultCover(answer, sealed.taken_ms, sealed.newer, vaults, missing, text, drilled)

@@ -1,0 +1,171 @@
+"""What can be deleted now to make room, how much each kind brings, and its deletion on request.
+
+The leader answers, since it alone counts surplus copies. Versions are deleted one by one by their numbers, so a file
+that was stored meanwhile is never touched. Locked versions and those that S3 shows of a bucket stay.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from dfs_core.encoding.commands import AnyCommand, EndVersion, Remove
+from dfs_core.encoding.space_messages import Freeable, FreeableFound, FreeSpace, HeldOn
+from dfs_core.errors import InvalidInput, NoMajority, Refused
+from dfs_core.limits import ENTRY_COMMANDS_MAX
+from dfs_core.model.ids import is_hidden
+from dfs_core.model.layout import SERVES_OBJECTS
+from dfs_core.replication.files.reader import FileReader
+from dfs_core.replication.log.context import FullContext
+from dfs_core.replication.log.feature_level import Levels
+from dfs_core.replication.workers.gc import ID_BYTES, without
+from dfs_core.replication.workers.s3_version_retention import BucketVersions
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.maintenance.aborted_uploads import AbortedUploads
+from dfs_core.server.members.return_grace import Returns
+from dfs_core.transport.exchange import Exchange
+
+DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS = "deleted", "unfinished", "copies", "removed", "versions"
+KINDS = (DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS)  # the cheapest first
+RESTED_MS = 3_600_000  # an upload without a new part for so long is taken for abandoned
+ROWS = 1024  # versions read at once
+CHUNKS_AT_ONCE = 65_536
+PARTS_MOST = 1_000_000
+LEADER_S = 600.0
+
+
+class _Old(NamedTuple):
+    """Versions of a key that nobody reads unless he looks into the past."""
+
+    kind: str
+    key: str
+    numbers: Sequence[int]
+
+
+class ReclaimApi:
+    """One for each full node."""
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        reader: FileReader,
+        levels: Levels,
+        discarding: AbortedUploads,
+        returns: Returns,
+        surplus: Callable[[], int],
+        forbidden: Callable[[], str],
+        in_background: Callable[[asyncio.Task[None]], None],
+    ) -> None:
+        """`surplus()`: the number of copies on nodes where they do not belong, as the leader has counted them.
+
+        `forbidden()`: why nothing may be deleted now; empty if it may.
+        """
+        self._forbidden = forbidden
+        self._context, self._catalog, self._reader, self._levels = context, context.catalog, reader, levels
+        self._discarding, self._returns, self._surplus = discarding, returns, surplus
+        self._in_background = in_background
+
+    @answers(FreeSpace)
+    async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
+        if unknown := [kind for kind in request.kinds if kind not in KINDS]:
+            raise InvalidInput(f"{unknown[0]!r} is none of {', '.join(KINDS)}")
+        consensus = self._context.consensus
+        if not consensus.leads:
+            if consensus.leader is None:
+                raise NoMajority([])
+            answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_S)
+            await exchange.respond(answer)
+            return
+        if request.kinds and (why := self._forbidden()):
+            raise Refused("held", why)
+        await consensus.catch_up()
+        found = await asyncio.to_thread(self._look, self._surplus())
+        if request.kinds:
+            await self._delete(request.kinds)
+        await exchange.respond(found)
+
+    def _look(self, surplus: int) -> FreeableFound:
+        """Blocks: reads the manifests of all old versions."""
+        catalog, cluster = self._catalog, self._catalog.cluster()
+        assert cluster is not None, "the leader has applied the first entry"
+        counts = catalog.counts()
+        average = counts.chunk_bytes // max(1, counts.chunks)
+        parts = catalog.silent_parts(cluster.log_ms - RESTED_MS, PARTS_MOST)
+        of_parts = ((part, version.number) for part in parts if (version := catalog.current(part)) is not None)
+        kinds = [
+            Freeable(DELETED, counts.unreferenced, counts.unreferenced_bytes),
+            Freeable(UNFINISHED, len(parts), self._only_of(of_parts)),
+            Freeable(COPIES, surplus, surplus * average // max(1, cluster.copies)),
+        ]
+        all_old = [*self._old()]
+        for kind in (REMOVED, VERSIONS):
+            old = [each for each in all_old if each.kind == kind]
+            numbers = ((each.key, number) for each in old for number in each.numbers)
+            count = len(old) if kind == REMOVED else sum(len(each.numbers) for each in old)
+            kinds.append(Freeable(kind, count, self._only_of(numbers)))
+        held = [
+            HeldOn(str(node), report.held)
+            for node, report in sorted(self._context.reports.items())
+            if report.held and self._context.members.member(node) is not None
+        ]
+        return FreeableFound(kinds, held)
+
+    def _only_of(self, versions: Iterator[tuple[str, int]]) -> int:
+        """The size of the chunks to which only these versions refer."""
+        counted: dict[bytes, list[int]] = {}
+        for key, number in versions:
+            version = self._catalog.version(key, number)
+            if version is None or version.removed:
+                continue
+            for address, size in self._catalog.chunks_of(version.version_id):
+                counted.setdefault(address, [0, size])[0] += 1
+        references = self._catalog.references(counted)
+        return sum(size for address, (count, size) in counted.items() if references[address] == count)
+
+    def _old(self) -> Iterator[_Old]:
+        locked, buckets, after = self._catalog.locked(), BucketVersions(self._reader), ""
+        while True:
+            histories, after = self._catalog.histories(after, ROWS)
+            for key, rows in histories:
+                if is_hidden(key):
+                    continue
+                is_removed = rows[-1].removed
+                numbers = [row.number for row in (rows if is_removed else rows[:-1])]
+                kept = {row.number for row in rows if row.number in locked} | buckets.kept(key, rows)
+                if numbers := without(numbers, rows, kept):
+                    yield _Old(REMOVED if is_removed else VERSIONS, key, numbers)
+            if not after:
+                return
+
+    async def _delete(self, kinds: Collection[str]) -> None:
+        cluster = self._catalog.cluster()
+        assert cluster is not None, "it was read before"
+        if UNFINISHED in kinds:
+            wall_ms = int(self._context.clock.wall() * 1000)
+            parts = await asyncio.to_thread(self._catalog.silent_parts, cluster.log_ms - RESTED_MS, PARTS_MOST)
+            await self._propose([Remove(self._context.token(ID_BYTES), part, wall_ms, purge=True) for part in parts])
+        if REMOVED in kinds or VERSIONS in kinds:
+            await self._levels.reach(SERVES_OBJECTS)
+            old = await asyncio.to_thread(lambda: [each for each in self._old() if each.kind in kinds])
+            numbers = [(each.key, number) for each in old for number in each.numbers]
+            await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
+        if COPIES in kinds:
+            self._returns.spare_no_more()
+        self._in_background(asyncio.create_task(self._delete_unreferenced(), name="free"))
+
+    async def _propose(self, commands: Sequence[AnyCommand]) -> None:
+        for start in range(0, len(commands), ENTRY_COMMANDS_MAX):
+            for outcome in await self._context.consensus.propose_all(commands[start : start + ENTRY_COMMANDS_MAX]):
+                if outcome.reason not in ("", "missing", "locked"):
+                    raise Refused(outcome.reason, outcome.text)
+
+    async def _delete_unreferenced(self) -> None:
+        """Delete the chunks of all deleted files without waiting for the grace time."""
+        self._discarding.hurry()
+        while rows := await asyncio.to_thread(self._catalog.unreferenced, CHUNKS_AT_ONCE):
+            chunks = {address: size for address, size, _ in rows}
+            await self._discarding.discard(chunks, at_once=True, insists=True)
+            if set(chunks) <= await asyncio.to_thread(self._catalog.known_chunks, list(chunks)):
+                return  # nothing may be deleted now, or stores count on all of them

@@ -1,0 +1,140 @@
+"""Requests of clients about repair: workers, scrub, verifying, and replacing or giving up lost chunks."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+from dfs_core.advice import RESUME, advised
+from dfs_core.encoding.admin_messages import (
+    GetScrub,
+    GetWorkers,
+    GiveUpVersions,
+    KeyVerified,
+    MendFile,
+    RepairStarted,
+    SetWorker,
+    StartRepair,
+    StartScrub,
+    VerifyKey,
+    VerifyProgressed,
+    VersionsGivenUp,
+    WorkersListed,
+)
+from dfs_core.encoding.peer_messages import HurryRepair
+from dfs_core.errors import DfsError, InvalidInput
+from dfs_core.limits import LIST_PAGE_MAX
+from dfs_core.model.ids import NodeId, check_key
+from dfs_core.replication.chunks.verify import Verifier
+from dfs_core.replication.files.version_operations import FileRepairer
+from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.workers.scrub import Scrub
+from dfs_core.replication.workers.worker import WorkerPool
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.keys import KeyFacts, Lookup, catch_up_or_fail
+from dfs_core.transport.exchange import Exchange
+
+HURRY_TIMEOUT_S = 5.0
+
+SHOWN = ("resync", "rebalance", "audit")  # workers that make or move copies
+
+
+class WorkersApi:
+    """Handlers about the background work of this node, on vaults too."""
+
+    def __init__(
+        self, context: NodeContext, *, scrub: Scrub, crew: WorkerPool, hurry: Callable[[], Awaitable[None]]
+    ) -> None:
+        """`hurry` starts all waiting repairs of this node."""
+        self._node, self._peers, self._members = context.node, context.peers, context.members
+        self._events, self._scrub, self._crew, self._hurry = context.events, scrub, crew, hurry
+
+    @answers(GetScrub)
+    async def _get_scrub(self, exchange: Exchange, _: GetScrub) -> None:
+        await exchange.respond(await self._scrub.status())
+
+    @answers(StartScrub)
+    async def _start_scrub(self, exchange: Exchange, _: StartScrub) -> None:
+        if self._crew.status(self._scrub.name).paused:
+            raise InvalidInput(advised("scrub is paused on this node", RESUME(name="scrub")))
+        status = await self._scrub.start_now()
+        self._crew.hurry(self._scrub.name)
+        self._events.record("info", f"scrub: all {status.total:,} chunks of this node are checked now, on request")
+        await exchange.respond(status)
+
+    @answers(GetWorkers)
+    async def _get_workers(self, exchange: Exchange, _: GetWorkers) -> None:
+        await exchange.respond(WorkersListed(self._crew.listing()))
+
+    @answers(SetWorker)
+    async def _set_worker(self, exchange: Exchange, request: SetWorker) -> None:
+        status = await self._crew.set(request.name, request.action, request.pace, request.hours)
+        done = {"pause": "is paused", "resume": "continues"}.get(request.action, f"has the pace {status.pace:g}")
+        self._events.record("info", f"worker {status.name} {done}, on request")
+        await exchange.respond(status)
+
+    @answers(StartRepair)
+    async def _start_repair(self, exchange: Exchange, _: StartRepair) -> None:
+        await self._hurry()
+        others = [each.node for each in self._members.layout.members if each.is_node and each.node != self._node]
+        heard = await asyncio.gather(*(self._ask(node) for node in others))
+        silent = [str(node) for node, answered in zip(others, heard, strict=True) if not answered]
+        hurried = [str(self._node), *(str(node) for node in others if str(node) not in silent)]
+        self._events.record("info", f"repair: {len(hurried)} nodes start all waiting repairs now, on request")
+        workers = [status for status in self._crew.listing() if status.name in SHOWN]
+        await exchange.respond(RepairStarted(hurried, silent, workers))
+
+    async def _ask(self, node: NodeId) -> bool:
+        try:
+            await self._peers.call(node, HurryRepair(), timeout_s=HURRY_TIMEOUT_S)
+        except DfsError:
+            return False
+        return True
+
+
+class VersionRepairApi:
+    """Handlers about the chunks of one key, on a full node: verify copies, restore lost chunks, give up versions."""
+
+    def __init__(
+        self, context: FullContext, *, lookup: Lookup, facts: KeyFacts, verifier: Verifier, mender: FileRepairer
+    ) -> None:
+        self._consensus, self._events, self._lookup, self._facts = context.consensus, context.events, lookup, facts
+        self._verifier, self._mender = verifier, mender
+
+    @answers(MendFile)
+    async def _mend(self, exchange: Exchange, request: MendFile) -> None:
+        opened = await self._lookup.find_for_change(check_key(request.key), request.version)
+        await exchange.respond(await self._mender.mend(opened, exchange))
+
+    @answers(GiveUpVersions)
+    async def _give_up(self, exchange: Exchange, request: GiveUpVersions) -> None:
+        key = check_key(request.key)
+        if not 0 < len(request.versions) <= LIST_PAGE_MAX or min(request.versions) < 1:
+            raise InvalidInput(f"give 1 to {LIST_PAGE_MAX} version numbers")
+        await catch_up_or_fail(self._consensus)
+        gone = await self._mender.give_up(key, request.versions)
+        if gone:
+            self._events.record("warning", f"{len(gone)} versions of {key!r} were given up, on request")
+        await exchange.respond(VersionsGivenUp(key, gone))
+
+    @answers(VerifyKey)
+    async def _verify(self, exchange: Exchange, request: VerifyKey) -> None:
+        opened = await self._lookup.find(request.key, version=request.version)
+        addresses = await self._facts.addresses(opened.version)
+
+        async def progress(done: int) -> None:
+            await exchange.event(VerifyProgressed(done, len(addresses)))
+
+        found = await self._verifier.verify(addresses, progress)
+        await exchange.respond(
+            KeyVerified(
+                key=opened.version.key,
+                version=opened.version.number,
+                chunks=opened.version.chunks,
+                good=found.good,
+                damaged=found.damaged,
+                missing=found.missing,
+                unreachable=found.unreachable,
+                lost=found.lost,
+            )
+        )

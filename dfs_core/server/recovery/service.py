@@ -1,0 +1,392 @@
+"""A full node's part in recovery: secret epochs, recovery sheets, and catalog snapshots on vaults.
+
+The catalog decides all of this. The parts here follow it: the keyring, `status` (which reminds of the recovery sheet
+until it is confirmed), the pointers, and peers. Peers report what they keep, so only what they lack is sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import Coroutine, Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from dfs_core.advice import LIFT, advised
+from dfs_core.catalog.apply_context import Applied, RecoveryChanged
+from dfs_core.catalog.query import GenerationFacts, SecretEpochFacts
+from dfs_core.crypto.identity import Identity
+from dfs_core.crypto.recovery import recovery_authority
+from dfs_core.encoding.admin_messages import (
+    GetSecretEpochs,
+    GetSnapshots,
+    LiftForcedHold,
+    RotateSecret,
+    SecretEpochEntry,
+    SecretEpochsListed,
+    SnapshotEntry,
+    SnapshotsListed,
+    TakeSnapshot,
+)
+from dfs_core.encoding.commands import ConfirmSheet, LiftHold
+from dfs_core.encoding.control_messages import ConfirmRecovery
+from dfs_core.encoding.peer_messages import (
+    AskRecovery,
+    AskSecret,
+    HoldSecret,
+    Introduce,
+    RecoveryKept,
+    SecretTold,
+)
+from dfs_core.errors import DfsError, InvalidInput, NotAllowed, Refused
+from dfs_core.model.ids import NodeId
+from dfs_core.model.member import split_host_port
+from dfs_core.replication.files.writer import FileWriter
+from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.replication.workers.catalog_snapshots import SnapshotMaker, SnapshotUpkeep
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.recovery.secret_rotation import Rotation
+from dfs_core.transport.exchange import Exchange
+from dfs_core.transport.hello import Hello, HelloFacts
+from dfs_core.transport.link import connect_tls
+from dfs_core.transport.tls import recovery_context
+
+
+class PointersApi:
+    """Handlers for the owner of the recovery sheet. The link has proved the key of the recovery authority."""
+
+    def __init__(self, context: NodeContext, book: PointerBook, *, arrivals: bool) -> None:
+        """`arrivals`: as in RecoveryKept."""
+        self._members, self._events, self._book, self._arrivals = context.members, context.events, book, arrivals
+        self._follows_log = isinstance(context, FullContext)  # gets the member list from its own catalog only
+
+    @answers(AskRecovery)
+    async def _ask(self, exchange: Exchange, _: AskRecovery) -> None:
+        await exchange.respond(RecoveryKept([pointer.encode() for pointer in self._book.pointers], self._arrivals))
+
+    @answers(Introduce)
+    async def _introduce(self, exchange: Exchange, request: Introduce) -> None:
+        if self._follows_log:
+            raise NotAllowed("a full node takes the member list from its log only")
+        if request.members.revision < self._members.revision:
+            raise Refused("stale", f"this node has a newer member list, of revision {self._members.revision}")
+        if self._members.offer(request.members):
+            self._events.record(
+                "warning", ("a new member list was received under the recovery authority; this node follows it")
+            )
+        self._book.set_authority(request.epoch, request.authority)
+
+
+LOOK_S = 3.0  # between two searches for vaults without a link
+
+
+DIAL_TIMEOUT_S = 5.0
+
+
+AUTHORITIES_TRIED = 3  # a vault that was away during rotations knows an earlier authority
+
+
+class Introducer:
+    """Sends the member list to vaults that know none of the current full nodes.
+
+    A vault accepts links from listed members only. If all full nodes on its list were lost or replaced while it was
+    away, none can tell it of the new ones. A full node then connects under the recovery authority, which all full
+    nodes can prove, and sends the new list.
+    """
+
+    def __init__(self, context: FullContext, keyring: Keyring, bootstrap: Sequence[str]) -> None:
+        """`bootstrap`: addresses of unknown owners."""
+        self._context, self._members, self._peers = context, context.members, context.peers
+        self._keyring, self._bootstrap = keyring, tuple(bootstrap)
+        self._proofs: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be away for weeks
+
+    async def run(self) -> None:
+        """Search until cancelled. Wait first, because most links come up by themselves."""
+        while True:
+            await self._context.clock.sleep(LOOK_S)
+            await self.step()
+
+    def unlinked_vaults(self) -> list[NodeId]:
+        """The vaults on the member list without a link."""
+        alive = self._peers.alive()
+        return [
+            member.node
+            for member in self._members.layout.members
+            if member.role == "vault" and member.listed and member.node not in alive
+        ]
+
+    async def step(self) -> int:
+        """Try all addresses where such a vault may be. Returns how many vaults took the member list."""
+        vaults = self.unlinked_vaults()
+        if not vaults or not self._keyring.authority[1]:
+            return 0
+        members = {member.node: member for member in self._members.layout.members}
+        # Where it was heard last, and where it was when it joined.
+        addresses = [each for node in vaults for each in (*self._peers.addresses(node), *members[node].addresses)]
+        taken = await asyncio.gather(
+            *(self._introduce(address, vaults) for address in dict.fromkeys((*addresses, *self._bootstrap)))
+        )
+        return sum(taken)
+
+    async def _introduce(self, address: str, vaults: Sequence[NodeId]) -> bool:
+        epoch, authority = self._keyring.authority
+        voters = list(self._context.consensus.configuration.voters)
+        known = msgspec.structs.replace(self._members.known, voters=voters)
+        for number in sorted(self._keyring.secrets.epochs, reverse=True)[:AUTHORITIES_TRIED]:
+            try:
+                await self._say(address, number, vaults, Introduce(known, epoch, authority))
+            except DfsError as error:
+                _log.debug("%s: the member list was not accepted: %s", address, error)
+                continue
+            _log.info("%s: the vault took the new member list", address)
+            return True
+        return False
+
+    async def _say(self, address: str, epoch: int, vaults: Sequence[NodeId], message: Introduce) -> None:
+        host, port = split_host_port(address)
+        authority, context = await self._proof(epoch)
+        hello = Hello.of(HelloFacts(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
+        link = await connect_tls(
+            host,
+            port,
+            context=context,
+            expected=None,
+            hello=hello,
+            role=lambda node: "nobody" if node in vaults else None,
+            timeout_s=DIAL_TIMEOUT_S,
+        )
+        try:
+            await link.call(message, timeout_s=DIAL_TIMEOUT_S)
+        finally:
+            await link.close("introduced")
+
+    async def _proof(self, epoch: int) -> tuple[NodeId, ssl.SSLContext]:
+        """The recovery authority of an epoch, and the TLS context that proves its key."""
+        if epoch not in self._proofs:
+            identity = recovery_authority(self._keyring.secrets, epoch)
+            self._proofs[epoch] = identity.node_id, await asyncio.to_thread(recovery_context, identity)
+        return self._proofs[epoch]
+
+
+OPERATORS_PAUSE_S = 60.0  # between snapshots: each pushes an older one out of what nodes remember
+
+
+_log = logging.getLogger(__name__)
+
+
+HELD = "after the forced recovery (generation {} of the log), nothing is collected and nothing expires"
+
+
+SHARE_PAUSE_S = 1.0  # as often as peers report
+
+
+class RecoveryParts:
+    """Builds the parts, which `tasks` runs, and answers requests about epochs, sheets, snapshots and secrets.
+
+    Before a secret is given to a peer, the peer is looked up in the member list once more: it may have been removed
+    since the link was opened.
+    """
+
+    def __init__(
+        self,
+        context: FullContext,
+        *,
+        folder: Path,
+        identity: Identity,
+        keyring: Keyring,
+        book: PointerBook,
+        writer: FileWriter,
+        facts: NodeFacts,
+        introduces: bool,
+    ) -> None:
+        """`introduces`: send the member list to vaults that know no full node, over TLS.
+
+        Follows the catalog at once and blocks. StoreError: the secrets belong to another cluster.
+        """
+        self.keyring, self.book = keyring, book
+        self._context, self._catalog, self._facts, self._writer = context, context.catalog, facts, writer
+        self._members, self._peers = context.members, context.peers
+        self._introduces = introduces
+        self.rotation = Rotation(context, keyring, self.refresh)
+        maker = SnapshotMaker(context, folder=folder, secrets=keyring.for_sealing, writer=writer)
+        self.upkeep = SnapshotUpkeep(context, identity=identity, maker=maker, book=book, known=self.known)
+        self.introducer = Introducer(context, keyring, facts.config.bootstrap)
+        self._taken_at = -OPERATORS_PAUSE_S  # by an operator
+        self._changed = asyncio.Event()
+        self.held = ""  # why nothing may be deleted at the moment
+        facts.alarms.append(lambda: [self.held] if self.held else [])
+        self._follow()
+
+    def applied(self, results: Sequence[Applied]) -> None:
+        """Queue the changes of applied entries. Called in the event loop."""
+        if any(isinstance(change, RecoveryChanged) for result in results for change in result.changes):
+            self._changed.set()
+
+    def reload_soon(self) -> None:
+        """Read everything again: a snapshot has replaced the catalog."""
+        self._changed.set()
+
+    def tasks(self) -> list[Coroutine[Any, Any, None]]:
+        """What runs as long as the node does."""
+        own = [self._run(), self._share(), self.rotation.run()]
+        return [*own, self.introducer.run()] if self._introduces else own
+
+    async def refresh(self) -> None:
+        """Follow the current state of the catalog."""
+        epochs, log = await asyncio.to_thread(lambda: (self._catalog.secret_epochs(), self._catalog.generation()))
+        self._take_over(epochs, log)
+
+    def _follow(self) -> None:
+        self._take_over(self._catalog.secret_epochs(), self._catalog.generation())
+
+    def _take_over(self, epochs: Sequence[SecretEpochFacts], log: GenerationFacts) -> None:
+        self.held = advised(HELD.format(log.number), LIFT()) if log.held else ""
+        before = self.keyring.current
+        self.keyring.follow(epochs)
+        if self.keyring.current != before:
+            _log.info("secret epoch %d is in force", self.keyring.current)
+        self._facts.secret_epoch, self._facts.recovery_confirmed = self.keyring.current, self.keyring.confirmed
+        epoch, authority = self.keyring.authority
+        if authority:
+            self.book.set_authority(epoch, authority)
+
+    async def _run(self) -> None:
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            await self.refresh()
+
+    async def _share(self) -> None:
+        told: set[tuple[NodeId, int]] = set()
+        while True:
+            message, newest = self.book.to_share(), self.book.newest
+            behind = {*self.behind()}
+            if self._members.known.generation:  # released vaults still report the numbers of an earlier one
+                behind |= {node for node in self._peers.alive() if (node, newest) not in told}
+                told = {(node, newest) for node in self._peers.alive()}
+            for node in sorted(behind):
+                self._peers.notify(node, message)
+            await self.upkeep.update_sealed()
+            await self._context.clock.sleep(SHARE_PAUSE_S)
+
+    def known(self, node: NodeId) -> int:
+        """The newest snapshot to which `node` has a saved pointer, by its last report; 0: none, or the node is not
+        reachable.
+        """
+        if node == self._facts.node:
+            return self._facts.snapshot
+        report = self._facts.reports.get(node)
+        return report.snapshot if report is not None and node in self._peers.alive() else 0
+
+    def behind(self) -> list[NodeId]:
+        """The peers that reported less than this node keeps."""
+        alive, reports = self._peers.alive(), self._facts.reports
+        return [
+            node
+            for node in sorted(alive & reports.keys())
+            if reports[node].snapshot < self.book.newest or reports[node].secret_epoch < self.book.epoch
+        ]
+
+    # -- requests
+
+    @answers(ConfirmRecovery)
+    async def _confirm(self, exchange: Exchange, _: ConfirmRecovery) -> None:
+        """Note in the log that the sheet of the current epoch is safe, so that no node reminds of it any more."""
+        await self._context.consensus.catch_up()
+        await self.refresh()
+        await self._writer.decide(ConfirmSheet(self._writer.command_id(), self.keyring.current))
+        await self.refresh()
+        self._context.events.record("info", "the recovery sheet was confirmed to be in a safe place")
+
+    @answers(LiftForcedHold)
+    async def _lift(self, exchange: Exchange, _: LiftForcedHold) -> None:
+        """Allow deletions again after a forced recovery."""
+        await self._context.consensus.catch_up()
+        log = await asyncio.to_thread(self._catalog.generation)
+        if not log.held:
+            raise InvalidInput("there is nothing to lift: collecting and expiry are already allowed")
+        await self._writer.decide(LiftHold(self._writer.command_id(), log.number))
+        await self.refresh()
+        self._context.events.record("warning", "collecting and expiry were allowed again after the forced recovery")
+
+    @answers(GetSecretEpochs)
+    async def _epochs(self, exchange: Exchange, _: GetSecretEpochs) -> None:
+        stale = not await self._context.consensus.catch_up()
+        epochs = await asyncio.to_thread(self._catalog.secret_epochs)
+        listed = [
+            SecretEpochEntry(
+                number=epoch.number,
+                hash=epoch.hash.hex(),
+                confirmed=epoch.confirmed,
+                held=self.keyring.held(epoch.number, epoch.hash) is not None,
+            )
+            for epoch in epochs
+        ]
+        await exchange.respond(SecretEpochsListed(listed, stale))
+
+    @answers(RotateSecret)
+    async def _rotate(self, exchange: Exchange, _: RotateSecret) -> None:
+        rotated = await self.rotation.rotate()
+        self._context.events.record("warning", f"secret epoch {rotated.epoch} began: print the new recovery sheet")
+        await exchange.respond(rotated)
+
+    @answers(TakeSnapshot)
+    async def _take(self, exchange: Exchange, _: TakeSnapshot) -> None:
+        await self._context.consensus.catch_up()
+        if exchange.link.role == "operator" and self._context.clock.now() < self._taken_at + OPERATORS_PAUSE_S:
+            raise Refused("soon", "an operator took a snapshot less than a minute ago: try again in a minute")
+        await self.upkeep.take()
+        if exchange.link.role == "operator":
+            self._taken_at = self._context.clock.now()
+        self._context.events.record("info", "a catalog snapshot was encrypted and stored")
+        await exchange.respond(await self._snapshots())
+
+    @answers(GetSnapshots)
+    async def _get_snapshots(self, exchange: Exchange, _: GetSnapshots) -> None:
+        await exchange.respond(await self._snapshots())
+
+    async def _snapshots(self) -> SnapshotsListed:
+        stale = not await self._context.consensus.catch_up()
+        kept = await asyncio.to_thread(self._catalog.snapshots)
+        cluster = await asyncio.to_thread(self._catalog.cluster)
+        log_ms = cluster.log_ms if cluster is not None else 0
+        nodes = [member.node for member in self._members.layout.members if member.is_node]
+        listed = [
+            SnapshotEntry(
+                number=each.number,
+                taken_at=each.taken_at,
+                epoch=each.epoch,
+                size=each.size,
+                age_s=(log_ms - each.log_ms) / 1000,
+                known=sum(self.known(node) >= each.number for node in nodes),
+            )
+            for each in kept
+        ]
+        return SnapshotsListed(listed, len(nodes), stale)
+
+    @answers(HoldSecret)
+    async def _hold(self, exchange: Exchange, request: HoldSecret) -> None:
+        self._check_full(exchange)
+        if request.number <= self.keyring.current:
+            raise Refused("epoch", f"epoch {self.keyring.current} has already begun on this node")
+        await asyncio.to_thread(self.keyring.hold, request.number, request.secret)
+
+    @answers(AskSecret)
+    async def _ask(self, exchange: Exchange, request: AskSecret) -> None:
+        self._check_full(exchange)
+        secret = self.keyring.held(request.number, request.hash)
+        if secret is None:
+            raise Refused("epoch", f"this node does not have the secret of epoch {request.number}")
+        await exchange.respond(SecretTold(secret))
+
+    def _check_full(self, exchange: Exchange) -> None:
+        peer = exchange.link.peer
+        member = self._members.member(peer) if peer is not None else None
+        if member is None or not member.holds_secrets:
+            raise NotAllowed("secrets are given to full nodes on the member list only")

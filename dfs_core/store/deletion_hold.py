@@ -1,0 +1,285 @@
+"""The hold of a vault: chunks that it is ordered to delete stay for a time that only its own machine decides.
+
+Whoever controls the cluster, with an operator's laptop or all full nodes, can order chunks away. A vault obeys at once
+as far as the cluster can tell: `has`, `which`, `list`, `get` and the count no longer know the chunk. But its bytes stay
+where they are until the hold has passed, and only `recall` reads them. Storing the chunk again takes it back.
+
+`HoldingStore` wraps any chunk store, so files and object storage need nothing of their own for this.
+
+    delete   note the chunk as held, on disk                       a crash before: it is still stored
+    put      store or verify the bytes, then strike out the note   a crash in between: it is still held
+    free     delete the bytes, then strike out the note            a crash in between: they are deleted again
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import compress
+
+from dfs_core.clock import Clock
+from dfs_core.crypto.recovery import ROOT_MARKER
+from dfs_core.errors import ChunkNotFound, StoreError
+from dfs_core.limits import UPTIME_LOST_PART
+from dfs_core.model.ids import Address
+from dfs_core.store.base import Buffer, ChunkStore, Usage
+from dfs_core.store.deletion_hold_index import JUMP_S, HeldIndex
+from dfs_core.store.snapshot_arrivals import Noted
+
+FREED_AT_ONCE = 64
+LOOK_S = 10.0
+# Saving the running time wakes a resting disk. So a kill loses an hour of it, or an eighth of the time since the start.
+LOST_S_MIN, LOST_S_MAX = 3600.0, 6 * 3600.0
+_log = logging.getLogger(__name__)
+
+
+class HoldingStore(ChunkStore):
+    """Call `run`, or nothing is ever freed."""
+
+    def __init__(self, store: ChunkStore, index: HeldIndex, clock: Clock, *, ceiling_bytes: int | None = None) -> None:
+        """`store` and `index` are closed with this one. `ceiling_bytes`: the highest capacity that may be set."""
+        self._store, self.index, self._clock, self.ceiling_bytes = store, index, clock, ceiling_bytes
+        self._up_before_s, self._started_at = index.up_s, clock.now()
+        self._wall_ahead_s: float | None = None  # of the running time, when that was last saved
+        self._arrived: dict[Address, float] = {}  # not saved yet; a crash makes these chunks count as old
+        self._freeing = asyncio.Lock()  # a chunk must not be stored again while its bytes are deleted
+
+    @property
+    def up_s(self) -> float:
+        """The running time of this vault."""
+        return self._up_before_s + self._clock.now() - self._started_at
+
+    # -- deleting and storing
+
+    async def delete(self, address: Address) -> bool:
+        return (await self.delete_many([address]))[0]
+
+    async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
+        await self._store.settle(addresses)  # also what was to be synced later
+        found: dict[Address, int] = {}
+        existed = []
+        for address in addresses:
+            size_bytes = None if address in found else await self._size_of(address)
+            existed.append(size_bytes is not None)
+            if size_bytes is not None:
+                found[address] = size_bytes
+        if found:
+            await asyncio.to_thread(self.index.hold, found, self.up_s)
+        return existed
+
+    async def _size_of(self, address: Address) -> int | None:
+        """None: it is not stored, or held already."""
+        before = int.from_bytes(address.digest, "big") - 1
+        after = Address(before.to_bytes(Address.size, "big")) if before >= 0 else None
+        page = await self.list_bucket(address.bucket, after, 1)
+        return page[0][1] if page and page[0][0] == address else None
+
+    async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
+        if await self._is_held(address):
+            async with self._freeing:
+                new = await self._store.put(address, data, verify=verify)
+                (was_held,) = await asyncio.to_thread(self.index.take_back, [address])
+        else:
+            new, was_held = await self._store.put(address, data, verify=verify), False
+        if new:
+            self._arrived.setdefault(address, self.up_s)
+        await self._note_root(address, data)
+        return new or was_held
+
+    async def put_many(self, chunks: Sequence[tuple[Address, Buffer]], *, verify: bool = True) -> list[bool]:
+        if any(await self._which_held([address for address, _ in chunks])):
+            return await super().put_many(chunks, verify=verify)
+        stored = await self._store.put_many(chunks, verify=verify)
+        for address, data in compress(chunks, stored):
+            self._arrived.setdefault(address, self.up_s)
+            await self._note_root(address, data)
+        return stored
+
+    async def put_unsynced(self, address: Address, data: Buffer) -> bool:
+        if await self._is_held(address):
+            return await self.put(address, data)
+        new = await self._store.put_unsynced(address, data)
+        if new:
+            self._arrived.setdefault(address, self.up_s)
+            await self._note_root(address, data)
+        return new
+
+    async def _note_root(self, address: Address, data: Buffer) -> None:
+        """Note the root of a catalog snapshot, with which everything else is found."""
+        if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
+            size_bytes = memoryview(data).nbytes
+            await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
+
+    async def note_older_roots(self, noted: Mapping[Address, Noted]) -> None:
+        """Note the arrivals of snapshots that came earlier, if they are here."""
+        roots, now_s = list(noted), self._clock.wall()
+        here = compress(roots, await self._store.which(roots))
+        arrived = [(root, self.up_s - max(0.0, now_s - noted[root].wall_s), noted[root]) for root in here]
+        await asyncio.to_thread(self.index.add_roots, arrived)
+
+    async def take_over_notes(self) -> None:
+        """Let a new index know the arrivals that were noted before the old one was lost."""
+        if noted := await asyncio.to_thread(self.index.compare_notes):
+            await self.note_older_roots(noted)
+
+    async def settle(self, addresses: Sequence[Address]) -> None:
+        await self._store.settle(addresses)
+
+    async def quarantine(self, address: Address) -> bool:
+        return not await self._is_held(address) and await self._store.quarantine(address)
+
+    # -- reading
+
+    async def recall(self, address: Address) -> bytes:
+        if not await self._is_held(address):
+            raise ChunkNotFound(str(address), "this node has no copy")
+        return await self._store.get(address)
+
+    async def list_held(self, after: bytes, limit: int) -> Sequence[Address]:
+        return await asyncio.to_thread(self.index.page, after, limit)
+
+    async def get(self, address: Address, *, verify: bool = True) -> bytes:
+        await self._check_stored(address)
+        data = await self._store.get(address, verify=verify)
+        with suppress(StoreError):  # a full disk must not keep anybody from reading
+            await self._note_root(address, data)  # it may be older than the index; scrubbing reads every chunk
+        return data
+
+    async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
+        held = await self._which_held(addresses)
+        found = await self._store.get_many(addresses, size_max)
+        return [None if hidden else data for hidden, data in zip(held, found, strict=True)]
+
+    async def _check_stored(self, address: Address) -> None:
+        if await self._is_held(address):
+            raise ChunkNotFound(str(address), "this node was ordered to delete its copy")
+
+    async def _is_held(self, address: Address) -> bool:
+        return (await self._which_held([address]))[0]
+
+    async def _which_held(self, addresses: Sequence[Address]) -> list[bool]:
+        if not self.index.held.chunks:
+            return [False] * len(addresses)
+        return await asyncio.to_thread(self.index.which, addresses)
+
+    async def has(self, address: Address) -> bool:
+        return (await self.which([address]))[0]
+
+    async def which(self, addresses: Sequence[Address]) -> list[bool]:
+        there = await self._store.which(addresses)
+        held = await self._which_held(addresses)
+        return [here and not hidden for here, hidden in zip(there, held, strict=True)]
+
+    async def which_here(self, addresses: Sequence[Address]) -> list[bool]:
+        return await self._store.which(addresses)
+
+    async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
+        return await self._store.which_packed(addresses)
+
+    async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
+        return await self._store.list_packed(after, limit)  # `get` does not find what is held
+
+    async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
+        found: list[tuple[Address, int]] = []
+        while page := await self._store.list_bucket(bucket, after, limit):
+            found += await self._without_held(page)
+            if len(found) >= limit:
+                break
+            after = page[-1][0]
+        return found[:limit]
+
+    async def _without_held(self, page: Sequence[tuple[Address, int]]) -> list[tuple[Address, int]]:
+        held = await self._which_held([address for address, _ in page])
+        return [chunk for chunk, hidden in zip(page, held, strict=True) if not hidden]
+
+    async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
+        found: list[tuple[Address, int]] = []
+        while page := await self._store.list(after, limit):
+            found += await self._without_held(page)
+            if len(found) >= limit:
+                break
+            after = page[-1][0]
+        return found[:limit]
+
+    # -- the whole
+
+    def set_capacity(self, capacity_bytes: int) -> None:
+        """As `ChunkStore.set_capacity`, up to the ceiling: otherwise an attacker could let a vault fill its disk."""
+        ceiling_bytes = capacity_bytes if self.ceiling_bytes is None else self.ceiling_bytes
+        self._store.set_capacity(min(capacity_bytes, ceiling_bytes))
+
+    async def usage(self) -> Usage:
+        """What is held takes space, but is not stored."""
+        all_of_it, held = await self._store.usage(), self.index.held
+        return replace(
+            all_of_it,
+            chunks=max(0, all_of_it.chunks - held.chunks),
+            stored_bytes=max(0, all_of_it.stored_bytes - held.size_bytes),
+            held_chunks=held.chunks,
+            held_bytes=held.size_bytes,
+        )
+
+    async def recount(self) -> None:
+        await self._store.recount()
+
+    async def close(self) -> None:
+        try:
+            await self.save()
+        except StoreError as error:
+            _log.warning("the last seconds of running time were not saved, so chunks are held longer: %s", error)
+        await asyncio.to_thread(self.index.close)
+        await self._store.close()
+
+    # -- time
+
+    async def run(self, freed: Callable[[int], None]) -> None:
+        """Let time pass, and delete chunks after their hold, for ever. `freed` is called with their number."""
+        while True:
+            await self._clock.sleep(LOOK_S)
+            try:
+                if not await self._must_save():
+                    continue
+                await self.save()
+            except StoreError as error:
+                _log.warning("the running time of this vault is not saved: %s", error)
+            try:  # also on a full disk, which needs it most
+                if deleted := await self.free():
+                    freed(deleted)
+            except StoreError as error:
+                _log.warning("chunks are held longer: %s", error)
+
+    async def _must_save(self) -> bool:
+        """Whether there is a reason to write: the disk of a vault where nothing happens may rest."""
+        up_s, wall_s = self.up_s, self._clock.wall()
+        if self._arrived or self._wall_ahead_s is None or abs(wall_s - up_s - self._wall_ahead_s) > JUMP_S:
+            return True
+        if up_s - self.index.up_s >= min(max(LOST_S_MIN, (up_s - self._up_before_s) / UPTIME_LOST_PART), LOST_S_MAX):
+            return True
+        return self.index.held.chunks > 0 and await asyncio.to_thread(self.index.next_due) <= up_s
+
+    async def save(self) -> None:
+        """Save the running time, and when chunks arrived. StoreError."""
+        arrived, self._arrived = self._arrived, {}
+        up_s, wall_s = self.up_s, self._clock.wall()
+        try:
+            await asyncio.to_thread(self.index.save_time, up_s, wall_s, arrived)
+        except BaseException:
+            self._arrived = arrived | self._arrived
+            raise
+        self._wall_ahead_s = wall_s - up_s
+
+    async def free(self) -> int:
+        """Delete the chunks whose hold has ended, and return their number. StoreError: the rest is tried again."""
+        deleted = 0
+        while True:
+            async with self._freeing:
+                due = await asyncio.to_thread(self.index.due, self.up_s, FREED_AT_ONCE)
+                if not due:
+                    return deleted
+                await self._store.delete_many(due)
+                await asyncio.to_thread(self.index.forget, due)
+            deleted += len(due)

@@ -1,0 +1,61 @@
+"""Menus with the texts of a row that can be copied. The id of each item is the text itself.
+
+The text reaches the terminal encoded (OSC 52), so control characters in it have no effect. Names in commands are
+quoted.
+"""
+
+from __future__ import annotations
+
+from dfs_core.client import AccessEntry, KeyEntry
+from dfs_core.util.format import shell_word
+from dfs_tui.gateways.view import Gateway
+from dfs_tui.logs.activity import ActivityEntry
+from dfs_tui.logs.state import LogLine
+from dfs_tui.nodes.state import NodeRow
+from dfs_tui.peers.state import PeerLink
+from dfs_tui.transfers.state import Transfer
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Item
+
+Copyable = AccessEntry | ActivityEntry | Gateway | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
+
+
+def items_of(row: Copyable | None, place: str = "") -> list[Item]:
+    """The texts of what a row shows, without empty ones. `place`: the path that a key was written to."""
+    found = _texts_of(row, place) if row is not None else []
+    return [Item(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
+
+
+def _texts_of(row: Copyable, place: str) -> list[tuple[str, str, str]]:
+    match row:
+        case KeyEntry(key=key) if key.endswith("/"):
+            return [("k", "Folder", key), ("l", "Command", f"dfs-core retrieve -r {shell_word(key)}")]
+        case KeyEntry(key=key):
+            return [
+                ("k", "Key", key),
+                ("h", "Hash", row.hash),
+                ("v", "Version", str(row.version)),
+                ("l", "Command", f"dfs-core retrieve {shell_word(key)} ."),
+                ("s", "Facts", f"dfs-core stat {shell_word(key)}"),
+                ("p", "Place", place),
+            ]
+        case Gateway():
+            return [("a", "Address", row.address)]
+        case AccessEntry(access_key_id=name):
+            return [("i", "Key id", name), ("r", "Revoke", f"dfs-core access revoke {name}")]
+        case NodeRow():
+            about = ("a", "Address", row.address), ("p", "Process", str(row.pid or ""))
+            return [("n", "Name", row.name), ("i", "Id", row.node), *about]
+        case PeerLink():
+            ends = f"{row.seen_by} > {row.name}"
+            return [("l", "Link", ends), ("a", "Address", row.address), ("e", "Trouble", row.peer.error)]
+        case Transfer():
+            return [("k", "Name", row.name), ("p", "Place", row.path or row.place), ("o", "Outcome", row.text)]
+        case LogLine():
+            return [
+                ("t", "Text", row.text),
+                ("n", "Node", row.node),
+                ("l", "Line", f"{fmt.when(row.wall_s)} {row.text}"),
+            ]
+        case ActivityEntry():
+            return [("l", "Command", row.line.removeprefix(":")), ("o", "Outcome", row.outcome)]

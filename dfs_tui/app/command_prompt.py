@@ -1,0 +1,188 @@
+"""The command line: a field with completions below. Tab completes, up and down choose, enter runs.
+
+The palette (ctrl+p) is the same dialog: it also lists all actions of the key table and finds them by words of their
+description. After a mistake, the line stays in the field with a message below.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import ClassVar
+
+from textual import events
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+from textual.widgets import Input
+
+from dfs_tui.app.command_parser import InvalidCommand, common, understood
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
+from dfs_tui.widgets.dialog import Dialog
+from dfs_tui.widgets.fields import Field
+from dfs_tui.widgets.messages import RowChosen
+from dfs_tui.widgets.path_completion import CommandCompletion
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
+
+_COMMANDS = (Column("line", "", 26, flex=4), Column("text", "", 40, flex=3, priority=1))
+_ACTIONS = (Column("line", "", 26, flex=1), Column("text", "", 40, flex=9, priority=1))  # long texts, short names
+Offers = Callable[[str], Sequence[CommandCompletion]]
+Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
+
+
+class PromptDialog(Dialog[str]):
+    """Returns a valid line, or the id of an action as `!id`.
+
+    `line`: what the field begins with. `past`: earlier lines, newest last; up goes through them while the field is
+    empty. `paths`: completions from a disk, which may be slow. They are shown if the line has not changed meanwhile.
+    """
+
+    takes_text = True
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("tab", "complete", show=False, priority=True),
+        Binding("down", "choose(1)", show=False, priority=True),
+        Binding("up", "choose(-1)", show=False, priority=True),
+    ]
+
+    def __init__(
+        self,
+        title: str,
+        offers: Offers,
+        glyphs: Glyphs,
+        *,
+        past: Sequence[str] = (),
+        palette: bool = False,
+        paths: Paths | None = None,
+        line: str = "",
+    ) -> None:
+        super().__init__(glyphs)
+        self.heading = title
+        self._offers = offers
+        self._paths = paths
+        self._past = list(past)
+        self._palette = palette
+        self._back = 0  # how many lines back in the history
+        self._reason = ("", "")  # a line and why it is wrong; shown while the field has that line
+        self._shown: list[CommandCompletion] = []
+        self._offered: str | None = None  # the text that the completions are for
+        self._chosen = palette  # enter takes the selected row instead of the typed text
+        self._field = Field(line, id="prompt", compact=True, select_on_focus=False)
+        self._table = VirtualTable("prompt-offers", _ACTIONS if palette else _COMMANDS)
+        self._below = Lines("prompt-below")
+
+    def compose(self) -> ComposeResult:
+        frame = self.frame(
+            self.heading, self.field("" if self._palette else ":", self._field), self._table, self._below
+        )
+        frame.border_subtitle = "tab completes, enter runs it, esc closes"
+        frame.add_class("-prompt")
+        yield frame
+
+    def on_mount(self) -> None:
+        self._table.can_focus = False
+        self._field.focus()
+        self._show(self._field.value, self._offers(self._field.value))
+
+    async def on_key(self, event: events.Key) -> None:
+        """Keys pressed before the field has the focus are typed into it as well."""
+        if self.focused is not None:
+            return
+        if event.is_printable and event.character is not None:
+            event.stop()
+            self._field.insert_text_at_cursor(event.character)
+        elif event.key == "enter":
+            event.stop()
+            await self._field.action_submit()
+
+    def on_input_changed(self, event: Input.Changed) -> None:
+        event.stop()
+        if event.value == self._offered:
+            return
+        self._chosen = self._palette
+        self._say(self._reason[1] if event.value == self._reason[0] else "")
+        self._show(event.value, self._offers(event.value))
+        if self._paths is not None:
+            look: Callable[[], Awaitable[None]] = partial(self._look, self._paths, event.value)
+            self.run_worker(look, group="look", exclusive=True, exit_on_error=False)
+
+    async def _look(self, paths: Paths, text: str) -> None:
+        found = await paths(text)
+        if found and self._field.value == text:
+            self._show(text, [*self._offers(text), *found])
+
+    def _show(self, text: str, offers: Sequence[CommandCompletion]) -> None:
+        self._offered = text
+        self._shown = list(offers)
+        rows = [str(number) for number in range(len(self._shown))]
+        self._table.set_rows(rows, self._cells, empty=self._nothing(text))
+        self._table.action_edge(0)
+
+    def _nothing(self, text: str) -> list[Cell]:
+        if self._palette or not text.strip():
+            return [cell("No action matches.", "dim")]
+        return [cell("enter runs the line as it is", "dim")]
+
+    def _cells(self, row: str) -> Row:
+        offer = self._shown[int(row)]
+        shown = offer.line.partition(" ")[2] if offer.line.startswith("!") else offer.line
+        shown = offer.shown or shown
+        return {"line": cell(fmt.printable(shown), "accent"), "text": cell(offer.text, "dim")}
+
+    def action_complete(self) -> None:
+        """Insert what all completions have in common; if nothing is typed, the selected one."""
+        plain = [offer for offer in self._shown if not offer.line.startswith("!")]
+        fill = common(plain)
+        if len(plain) == 1:
+            fill = plain[0].line + ("" if plain[0].line.rstrip("'").endswith("/") else " ")  # a folder may continue
+        elif len(fill) <= len(self._field.value.strip()) and self._chosen and self._table.cursor_id:
+            offer = self._shown[int(self._table.cursor_id)]
+            fill = "" if offer.line.startswith("!") else f"{offer.line} "
+        if fill and fill != self._field.value and len(fill) >= len(self._field.value.rstrip()):
+            self._put(fill)
+
+    def action_choose(self, step: int) -> None:
+        """Select the next or previous completion. Up from the first one goes through the history."""
+        if step < 0 and not self._palette and (not self._chosen or self._table.cursor_id in ("", "0")):
+            self._recall(1)
+        elif step > 0 and self._back:
+            self._recall(-1)
+        elif self._shown:
+            self._table.action_move(step if self._chosen else 0)
+            self._chosen = True
+
+    def _recall(self, step: int) -> None:
+        self._back = min(max(self._back + step, 0), len(self._past))
+        self._put(self._past[-self._back] if self._back else "")
+
+    def _put(self, text: str) -> None:
+        self._field.value = text
+        self._field.cursor_position = len(text)
+
+    def on_input_submitted(self, event: Input.Submitted) -> None:
+        event.stop()
+        if self._chosen and self._table.cursor_id:
+            self._take(self._shown[int(self._table.cursor_id)].line)
+            return
+        self._take(self._field.value)
+
+    def on_row_chosen(self, message: RowChosen) -> None:
+        message.stop()
+        self._take(self._shown[int(message.row)].line)
+
+    def _take(self, line: str) -> None:
+        if line.startswith("!"):
+            self.dismiss(line.partition(" ")[0])
+            return
+        try:
+            understood(line)
+        except InvalidCommand as error:
+            if line.strip() != self._field.value.strip():
+                self._reason = (f"{line} ", str(error))
+                self._put(f"{line} ")  # a command from the list that needs arguments
+            self._say(str(error))
+        else:
+            self.dismiss(line)
+
+    def _say(self, text: str) -> None:
+        self._below.set_lines([cell(fmt.printable(text), "warn")] if text else [()])

@@ -1,0 +1,295 @@
+"""Marking, filtering, sorting and copying rows of lists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from textual.containers import Container
+
+from dfs_core.client import KeyDetail
+from dfs_tui.app.clipboard import Copyable, items_of
+from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.types import Level
+from dfs_tui.files.folders import FOLDER_SORTS
+from dfs_tui.files.state import COLUMNS, Order
+from dfs_tui.gateways.view import gateways
+from dfs_tui.keymap import MACHINE
+from dfs_tui.local_pane.state import SORTS
+from dfs_tui.logs.render import line_of
+from dfs_tui.nodes.state import node_rows
+from dfs_tui.peers.state import peer_links
+from dfs_tui.transfers.state import path_retrieved_to
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Item
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
+from dfs_tui.widgets.fields import FilterLine
+from dfs_tui.widgets.filter import Ordering, example, parse_rows
+from dfs_tui.widgets.row_marks import NOUNS, Marks
+from dfs_tui.widgets.table import VirtualTable
+
+_COLUMNS = {
+    "key": "by name",
+    "size": "largest first",
+    "keys": "most first",
+    "copies": "fewest first",
+    "age": "newest first",
+}
+_KEY_EXAMPLE = "words   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
+_OWN = "-"  # no column has this name
+
+
+class Lists(Controller):
+    """Each list has its own marks and filter."""
+
+    def prepare(self) -> None:
+        self._filtered: VirtualTable | None = None  # the table whose filter is being typed
+
+    # -- marks
+
+    def selected_rows(self) -> list[str]:
+        """The marked rows from top to bottom, else the row under the cursor.
+
+        Marked rows hidden by a filter come last.
+        """
+        table, marks = self.app.pane.main_table(), self.bridge.row_marks[self.app.list_name]
+        marked = [row for row in table.ids if row in marks]
+        marked += sorted(marks.marked.difference(marked))
+        return marked or ([table.cursor_id] if table.cursor_id else [])
+
+    def unmark(self) -> None:
+        """Remove the marks after an action on the marked rows."""
+        self.clear_marks()
+        self.app.draw()
+
+    def clear_marks(self) -> bool:
+        """End a range that was begun, else remove all marks. False if there was neither."""
+        marks = self.bridge.row_marks.get(self.app.list_name)
+        return marks is not None and marks.clear()
+
+    def _markable(self) -> bool:
+        """Does the focus have rows that can be marked? A table beside the main one has a cursor but no marks."""
+        table = self.app.pane.main_table()
+        if isinstance(self.app.focused, VirtualTable) and self.app.focused is not table:
+            self.say(f"Marks are for {NOUNS[self.app.list_name]} here; tab goes from list to list.", Level.WARNING)
+            return False
+        return bool(table.cursor_id)
+
+    def do_mark(self) -> None:
+        table = self.app.pane.main_table()
+        if self._markable():
+            self.bridge.row_marks[self.app.list_name].toggle(table.cursor_id)
+            table.action_move(1)
+            self.app.draw()
+
+    def do_range(self) -> None:
+        self._mark(Marks.span)
+
+    def do_mark_to(self) -> None:
+        self._mark(Marks.up_to)
+
+    def do_invert(self) -> None:
+        self._mark(lambda marks, rows, _: marks.invert(rows))
+
+    def _mark(self, act: Callable[[Marks, list[str], str], object]) -> None:
+        table = self.app.pane.main_table()
+        if self._markable():
+            act(self.bridge.row_marks[self.app.list_name], list(table.ids), table.cursor_id)
+            self.app.draw()
+
+    # -- filters
+
+    def do_filter(self) -> None:
+        table = self._table_meant()
+        self._filtered = table
+        field = self.app.main(FilterLine, "#filter")
+        self.app.main(Container, "#message-row").add_class("-filtering")
+        field.placeholder = _KEY_EXAMPLE if table.table == "keys" else example(table.columns if table.noun else ())
+        field.value = self._filter_of(table)
+        self.app.main_screen.set_focus(field)  # at once, because the next letters belong to it
+
+    def _table_meant(self) -> VirtualTable:
+        """The table with the focus, else the main one."""
+        table = self.app.focused
+        return table if isinstance(table, VirtualTable) and table.noun else self.app.pane.main_table()
+
+    def _filter_of(self, table: VirtualTable) -> str:
+        texts = {"keys": self.bridge.listed.filter.text, "logs": self.bridge.log.filter.text}
+        texts[MACHINE] = self.app.sides.folder.index.filter.text
+        return texts.get(table.table, table.filter.text)
+
+    def take_filter(self, text: str, *, closed: bool) -> None:
+        """Filter while the line is typed. `closed`: the field was left."""
+        table = self._filtered or self.app.pane.main_table()
+        self.filter_by(text, table)
+        if closed:
+            table.focus()
+
+    def end_filter_line(self) -> None:
+        """The field has lost the focus, so there is room for messages again."""
+        self.app.main(Container, "#message-row").remove_class("-filtering")
+
+    def filter_by(self, text: str, table: VirtualTable | None = None) -> None:
+        """Filter the rows of this table, else of the main one on screen."""
+        table = table or self.app.pane.main_table()
+        if table.table == "keys":
+            self.app.keys.show(text)
+        elif table.table == MACHINE:
+            self.app.sides.filter_by(text)
+        elif table.table == "logs":
+            self.bridge.log.show(text, self.bridge.log.level)
+        else:
+            table.show_only(parse_rows(text, table.columns))
+        self.app.draw()
+
+    def _filtered_tables(self) -> list[VirtualTable]:
+        """The filtered tables on screen, the one with the focus first."""
+        tables = dict.fromkeys((self._table_meant(), *self.app.pane.query(VirtualTable)))
+        return [table for table in tables if self._filter_of(table)]
+
+    # -- order
+
+    def sort_by_heading(self, table: str, column: str) -> None:
+        """Sort keys after a click on a heading. Smaller tables sort themselves."""
+        if table in ("keys", MACHINE) and column in self._key_columns:
+            self._after_sort(column)
+        self.app.draw()
+
+    def do_sort(self) -> None:
+        if self.app.view_name == "keys":
+            items = [
+                Item(column, "n" if column == "keys" else column[0], column.capitalize(), text)
+                for column, text in _COLUMNS.items()
+                if column in self._key_columns
+            ]
+        else:
+            columns = [column for column in self.app.pane.main_table().columns if column.title]
+            items = [Item(_OWN, "0", "as it is", "the table's own order")]
+            items += [
+                Item(column.name, str(number) if number < 10 else "", column.title)
+                for number, column in enumerate(columns, 1)
+            ]
+        self.ask(MenuDialog("Sort by", items, self.glyphs, chosen=self._order.column or _OWN), self._after_sort)
+
+    def _after_sort(self, name: str) -> None:
+        columns = self.app.pane.main_table().columns
+        if name == self._order.column:
+            self.do_reverse()
+        elif self.app.view_name == "keys":
+            self.sort_keys(Order(name))
+        else:
+            numbers = any(column.name == name and column.align == "right" for column in columns)
+            self._sort(Ordering() if name == _OWN else Ordering(name, numbers))
+
+    def do_reverse(self) -> None:
+        self._sort(self._order.reversed_order())
+
+    def _sort(self, order: Ordering) -> None:
+        if isinstance(order, Order):
+            self.sort_keys(order)
+        else:
+            self.app.pane.main_table().ordering = order
+            self.app.draw()
+
+    @property
+    def _key_columns(self) -> Sequence[str]:
+        """The columns by which the keys on screen can be sorted, or the files of this machine."""
+        if self.app.list_name == MACHINE:
+            return SORTS
+        return FOLDER_SORTS if self.bridge.folders.shown(self.bridge.listed) else COLUMNS
+
+    @property
+    def _order(self) -> Ordering:
+        """Of the main list on screen; that of keys is an `Order`."""
+        folders, index = self.bridge.folders, self.bridge.listed
+        if self.app.view_name != "keys":
+            return self.app.pane.main_table().ordering
+        if self.app.list_name == MACHINE:
+            return self.app.sides.folder.index.order
+        return folders.order if folders.shown(index) else index.order
+
+    def sort_keys(self, order: Order) -> None:
+        """Sort the open folder, or the list of all keys. Each has its own order."""
+        folders, index = self.bridge.folders, self.bridge.listed
+        if self.app.list_name == MACHINE:
+            self.app.sides.sort(order)
+        elif folders.shown(index):
+            folders.order = order
+        else:
+            index.arrange(order, self.bridge.wall())
+        self.app.draw()
+
+    def back_out(self) -> bool:
+        """Remove marks, else reset the width of the detail, else remove a filter. False if there was none of these."""
+        if self.clear_marks():
+            self.app.draw()
+        elif self.app.views.room > 0:
+            self.app.views.set_detail_size(0)
+        elif filtered := self._filtered_tables():
+            self.filter_by("", filtered[0])
+        else:
+            return False
+        return True
+
+    def do_back(self) -> None:
+        if self.back_out():
+            return
+        if self.app.list_name == MACHINE:
+            self.app.main_screen.set_focus(self.app.keys.pane.table)
+            return
+        if self.app.view_name == "keys" and (self.app.folders.leave() or self.app.folders.return_to_now()):
+            return
+        if self.app.view_name == "logs" and (self.bridge.log.node or self.bridge.log.window_s):
+            self.bridge.log.show_node("")
+            self.bridge.log.show_since(0.0, self.bridge.wall())
+            self.app.draw()
+        elif self.app.view_name == "keys":  # the keys of Cluster do other things
+            self.say("This is the top of Keys; 1 shows the cluster.")
+        elif self.app.view_name != "cluster":
+            self.app.enter("cluster")
+
+    # -- copying to the clipboard of the terminal (OSC 52)
+
+    def do_copy(self) -> None:
+        if self.app.list_name == MACHINE:
+            self.copied("\n".join(self.app.sides.selected_paths()))
+            return
+        if self.app.view_name == "keys" and self.bridge.marks:
+            self.copied("\n".join(self.app.keys.selected()))
+            return
+        place = path_retrieved_to(self.app.pane.main_table().cursor_id, self.bridge.transfers)
+        items = items_of(self._copyable(), place)
+        if not items:
+            self.say("There is nothing to copy in this row.", Level.WARNING)
+            return
+        self.ask(MenuDialog("Copy what?", items, self.glyphs), self.copied)
+
+    def _copyable(self) -> Copyable | None:
+        """What the row under the cursor shows."""
+        bridge, row = self.bridge, self.app.pane.main_table().cursor_id
+        match self.app.view_name:
+            case "keys":
+                facts = bridge.facts  # with the hash
+                if isinstance(facts, KeyDetail) and facts.entry.key == row:
+                    return facts.entry
+                return next(iter(self.app.keys.selected_entries()), None)
+            case "logs":
+                return bridge.log.lines.get(line_of(row))
+            case "activity":
+                return bridge.activity.entries.get(row)
+            case "gateways":
+                focused, access = self.app.focused, bridge.view.access
+                if isinstance(focused, VirtualTable) and focused is not self.app.pane.main_table():
+                    keys = access if isinstance(access, tuple) else ()
+                    return next((key for key in keys if key.access_key_id == focused.cursor_id), None)
+                return next((each for each in gateways(bridge.view) if each.id == row), None)
+            case "peers":
+                return next((link for link in peer_links(bridge.view) if link.id == row), None)
+        if transfer := bridge.transfers.get(self.app.pane.selected_transfer()):
+            return transfer
+        return next((node for node in node_rows(bridge.view) if node.id == self.app.pane.selected_node()), None)
+
+    def copied(self, text: str) -> None:
+        if text:
+            self.app.copy_to_clipboard(text.encode("utf-8", "replace").decode())  # file names may be no UTF-8
+            shown = fmt.clip(fmt.printable(text.replace("\n", " ")), 60, self.glyphs.ellipsis)
+            self.say(f"Copied {shown} (if this terminal lets programs copy)")

@@ -1,0 +1,112 @@
+"""The lines around the view: headline, key hints, message line, and a dock for transfers.
+
+On high screens, the dock shows transfers below every view that does not list them. On lower screens, the message line
+shows them when it has nothing else to say.
+"""
+
+from __future__ import annotations
+
+from dfs_tui.app.headline import Notices, banner, headline, idle_text, notice_line, partial
+from dfs_tui.app.view_model import ViewModel
+from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.events import Noted
+from dfs_tui.cluster.state import node_names
+from dfs_tui.cluster.types import Level
+from dfs_tui.transfers.render import ROWS, dock_lines, summary_line
+from dfs_tui.transfers.state import summarise
+from dfs_tui.widgets.cells import Cell, cell
+from dfs_tui.widgets.row_marks import marked_line
+from dfs_tui.widgets.text_lines import Hints, Lines
+
+HEIGHT_LEAST = 30  # lines of the screen that the dock needs
+LISTING = ("cluster", "transfers")  # views that list transfers themselves
+STAYS_S = 3.0  # after the last transfer; small files follow one another, and the view should not jump
+
+
+class Status(Controller):
+    """Lines that did not change are not painted again."""
+
+    def prepare(self) -> None:
+        self.notices = Notices()
+        self.docked = False
+        self._moved_at = float("-inf")
+
+    def say(self, text: str, level: Level = Level.INFO) -> None:
+        self.notices.show(Noted(level, text), self.bridge.now())
+        self.app.draw()
+
+    def draw_top(self, picture: ViewModel) -> bool:
+        """Draw the headline and the key hints. False: the screen has no width yet."""
+        top = self.app.main(Lines, "#headline")
+        width, view = top.size.width, picture.view
+        if not width:
+            return False
+        top.set_lines([headline(picture, width, frozen=self.bridge.frozen)])
+        runs_nodes = view.can_run_nodes or not view.opened
+        offered = [
+            each
+            for each in self.app.settings.table.hints(self.app.keys_view, runs_nodes=runs_nodes)
+            if self.app.offers(each.id)
+        ]
+        self.app.main(Hints, "#hints").set_actions(offered, tag="READ-ONLY" if self.app.read_only else "")
+        return True
+
+    def draw_message(self) -> None:
+        guide, picture = self.app.main(Lines, "#guide"), self.app.picture()
+        guide.set_class(picture.guided, "-on")
+        guide.set_lines([self.app.preferences.guide.line(picture, self.app.view_name)] if picture.guided else [])
+        width = self.app.main(Lines, "#headline").size.width
+        self.app.main(Lines, "#message").set_lines([self._message(width)])
+
+    def _message(self, width: int) -> Cell:
+        """The most important text: leaving, a new problem, a lost connection, news, marks, transfers, or a hint."""
+        if self.app.clusters.leaving:
+            return ((f" {self.app.clusters.leaving}", "accent"),)
+        picture, view = self.app.picture(), self.app.view_name
+        notice = self.notices.at(picture.now)
+        wrong = banner(picture)
+        if notice is not None and (not wrong or notice.level is not Level.INFO):
+            return notice_line(notice, self.glyphs)
+        if wrong:
+            return ((" ", ""), *wrong)
+        if picture.activity.progress:
+            return cell(f" {self.glyphs.starting} {picture.activity.progress}", "accent")
+        marks = self.bridge.row_marks.get(self.app.list_name)
+        hidden = self.app.pane.main_table().hidden(marks.marked) if marks else 0
+        if marked := marked_line(marks, self.app.list_name, hidden, self.glyphs):
+            return marked
+        seen = self.docked or view in LISTING
+        summary = summarise(picture.transfers.values(), picture.now)
+        if not seen and (moving := summary_line(summary, self.glyphs, width)):
+            return ((" ", ""), *moving)
+        silent = partial(picture)
+        return ((" ", ""), *silent) if silent else cell(f" {self._idle_text()}", "dim")
+
+    def _idle_text(self) -> str:
+        """The message line when there is nothing to say."""
+        if self.app.preferences.guided:
+            return ""
+        if self.app.view_name == "keys" and self.bridge.past is not None:
+            restores = "" if self.app.read_only else "R restores the marked files and folders, or the selected one; "
+            return f"{restores}esc shows the current keys."
+        action = self.app.settings.table.action_for("s", self.app.view_name)
+        storing = action is not None and action.id == "store"
+        return idle_text(self.bridge.view.connection, storing=storing, read_only=self.app.read_only)
+
+    def dock(self, view: str) -> None:
+        """Show or hide the dock below this view."""
+        dock = self.app.main(Lines, "#dock")
+        now = self.bridge.picture(self.glyphs).now  # does not advance while the picture is frozen
+        transfers = self.bridge.transfers
+        here = view not in LISTING and self.app.size.height >= HEIGHT_LEAST
+        lines: list[Cell] = []
+        if here and any(not transfer.ended for transfer in transfers.values()):
+            names = node_names(self.bridge.view)
+            lines = dock_lines(list(transfers.values()), now, self.glyphs, self.app.size.width, names)
+        if lines:
+            self._moved_at = now
+        elif here and now - self._moved_at < STAYS_S:
+            lines = [()] * (1 + ROWS)
+        self.docked = bool(lines)
+        dock.set_class(self.docked, "-on")
+        dock.set_lines(lines)

@@ -1,0 +1,93 @@
+"""Commands of the user's settings: what they act on, their questions, and their output."""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.subprocess import DEVNULL, PIPE, STDOUT
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from dfs_tui.app.config import OwnCommand, filled_in
+from dfs_tui.cluster.controller import BEGUN, Controller, TaskOrigin, surroundings
+from dfs_tui.cluster.types import Level
+from dfs_tui.nodes.state import node_rows
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import cell
+from dfs_tui.widgets.confirm_dialogs import ask_text
+from dfs_tui.widgets.text_dialog import TextDialog
+
+OUTPUT_BYTES = 1 << 20  # of which the first are shown
+Values = Mapping[str, str]
+
+
+class OwnCommands(Controller):
+    """A command runs once for each marked key, one after the other."""
+
+    def begin(self, command: OwnCommand) -> None:
+        """Ask what there is to ask, then run the command."""
+        if command.terminal and self.app.is_web:
+            self.say(f"{command.name} needs a terminal, which this window is not.", Level.WARNING)
+            return
+        node = next((row.name for row in node_rows(self.bridge.view) if row.id == self.app.views.node), "")
+        keys = [""]
+        if command.needs("key"):
+            here = self.app.view_name == "keys"
+            keys = [entry.key for entry in self.app.keys.selected_entries()] if here else []
+        if not keys or (command.needs("node") and not node):
+            self.say(f"{command.name} acts on a {'node' if keys else 'key'}: select one first.", Level.WARNING)
+            return
+        each = [{"key": key, "node": node, "cluster": self.app.clusters.shown, "answer": ""} for key in keys]
+        if command.prompt:
+            dialog = ask_text(command.name, command.prompt, self.glyphs)
+            self.ask(dialog, lambda answer: self._confirm(command, [{**values, "answer": answer} for values in each]))
+        else:
+            self._confirm(command, each)
+
+    def _confirm(self, command: OwnCommand, each: Sequence[Values]) -> None:
+        run = partial(self.run, self._run(command, each), "command", "own")
+        if not command.question:
+            run()
+            return
+        asked = [fmt.printable(filled_in(command.question, values)) for values in each]
+        more = [f"and {len(asked) - 6} more"] if len(asked) > 6 else []
+        self.confirm(command.name, [*asked[:6], *more], ("y", "Yes", run), danger=True)
+
+    async def _run(self, command: OwnCommand, each: Sequence[Values]) -> None:
+        lines: list[str] = []
+        for values in each:
+            words: Sequence[str] = command.run
+            try:
+                words = command.words(values)
+                if command.terminal:
+                    code, output = await self.lend_terminal(words), ""
+                else:
+                    code, output = await _in_background(words)
+            except (OSError, ValueError) as error:  # ValueError: an argument with a zero byte
+                self.bridge.note(Level.ERROR, f"{command.name}: {words[0]}: {getattr(error, 'strerror', 0) or error}")
+                return
+            lines += output.expandtabs().splitlines()
+            if code:
+                last = f": {lines[-1]}" if lines else ""
+                self.bridge.note(Level.ERROR, f"{command.name} ended with code {code}{last}")
+                break
+        else:
+            self.bridge.note(Level.INFO, f"{command.name}: {lines[0] if len(lines) == 1 else 'done'}")
+        if len(lines) > 1:
+            shown = TextDialog(command.name, [cell(fmt.printable(line)) for line in lines], self.glyphs)
+            BEGUN.set(TaskOrigin(self.bridge, self.app.key_at, None))  # a text takes no answer, and is about no cluster
+            self.show_dialog(shown, missed=f"{command.name} has ended: {lines[-1]}")
+
+
+async def _in_background(words: Sequence[str]) -> tuple[int, str]:
+    process = await asyncio.create_subprocess_exec(
+        *words, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT, env=surroundings(), start_new_session=True
+    )
+    assert process.stdout is not None
+    kept = b""
+    try:
+        while part := await process.stdout.read(1 << 16):
+            kept += part[: OUTPUT_BYTES - len(kept)]
+        return await process.wait(), kept.decode(errors="replace")
+    finally:
+        if process.returncode is None:  # the dashboard ends
+            process.terminate()

@@ -1,0 +1,386 @@
+"""LiveSource: a real cluster, through a link to each node that can be reached from here.
+
+There are two kinds. For the local cluster, the dashboard can start and stop processes, and has a link to every running
+node. For any other cluster, there is one link to one node. Keys are listed through any link, because all nodes have the
+same catalog, and listed again after events were missed. Nodes count copies only on request, so the source asks after
+changes, and for small clusters also regularly.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from dfs_core.client import (
+    Client,
+    DfsError,
+    KeyPage,
+    LayoutFound,
+    PeerUnreachable,
+)
+from dfs_core.client.connection import THE_NODE, lasting
+from dfs_core.local import LocalCluster
+from dfs_core.util.format import short_id
+from dfs_tui.cluster import events
+from dfs_tui.cluster.node_link import NodeLink
+from dfs_tui.cluster.node_processes import Supervisor
+from dfs_tui.cluster.source import (
+    CALL_S,
+    Clock,
+    Emit,
+    Source,
+    SourceError,
+    Unanswered,
+    copies_chosen,
+    failure,
+    with_names,
+)
+from dfs_tui.cluster.state import SAFE
+from dfs_tui.cluster.types import DrainReport, Level, LocalNode, ProcessState
+
+DRAIN_LOOK_S = 1.0
+R = TypeVar("R")
+Ask = Callable[[], Awaitable[LayoutFound]]
+
+
+class DrainMonitor:
+    """Reports the progress of draining nodes. It asks for the layout regularly while a node drains.
+
+    `ask` returns the layout; `named` replaces node ids in a text by names.
+    """
+
+    def __init__(self, ask: Ask, clock: Clock, named: Callable[[str], str]) -> None:
+        self._ask, self._clock, self._named = ask, clock, named
+        self._look = asyncio.Event()
+        self._said: set[str] = set()  # nodes that were reported as empty
+
+    def look(self) -> None:
+        """Look now, because draining may have begun or ended."""
+        self._look.set()
+
+    def heard(self, event: events.SourceEvent) -> None:
+        """Nodes report each other's state, so an event may show that draining began."""
+        if isinstance(event, events.NodeReported) and any(
+            peer.member_state == "draining" for peer in event.report.peers
+        ):
+            self._look.set()
+
+    async def run(self, emit: Emit) -> None:
+        """Report until cancelled. If no node answers, it reports nothing; the links say why."""
+        told = False
+        while True:
+            await self._look.wait()
+            self._look.clear()
+            again = True
+            with suppress(SourceError):
+                drains = tuple(
+                    DrainReport(node.node, node.held_chunks if node.held_chunks >= 0 else node.chunks)
+                    for node in (await self._ask()).nodes
+                    if node.state == "draining"
+                )
+                if drains or told:
+                    emit(events.DrainsReported(drains))
+                again = told = bool(drains)
+                self._say(drains, emit)
+            if again:
+                await self._clock.sleep(DRAIN_LOOK_S)
+                self._look.set()
+
+    def _say(self, drains: tuple[DrainReport, ...], emit: Emit) -> None:
+        empty = {drain.node for drain in drains if drain.left == 0}
+        for node in sorted(empty - self._said):
+            emit(events.Noted(Level.INFO, f"{self._named(short_id(node))} is {SAFE}"))
+        self._said = empty
+
+
+LOOK_S = 0.5  # between two looks at the local processes
+QUIET_LOOK_S = 2.0  # while all run and a link reports changes
+PAGE = 1000
+COUNT_PAUSE_S = 1.0  # after a change, before copies are counted, because changes come in bursts
+COUNT_AGAIN_S = 20.0
+COUNTED_KEYS_MAX = 5000  # with more keys, copies are only counted on request
+ATTACHED = "node"  # the only link of a cluster that is not this dashboard's own
+
+
+class LiveSource(Source):
+    """A real cluster. Created in `places`."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        label: str,
+        *,
+        cluster: LocalCluster | None = None,
+        nodes: int = 3,
+        base_port: int | None = None,
+        dial: Callable[[], Awaitable[Client]] | None = None,
+        start: bool = True,
+    ) -> None:
+        """Either the local `cluster`, see `places.local`, or the one of the node that `dial` connects to."""
+        self._clock = clock
+        self._label = label
+        self._nodes_wanted = nodes
+        self._base_port = base_port
+        self._dial = dial
+        self._start = start
+        self._emit: Emit = lambda _: None
+        self._look_now = asyncio.Event()
+        self._supervisor = Supervisor(cluster, self._look_now.set, self._close_link) if cluster is not None else None
+        self._start_task: asyncio.Task[None] | None = None
+        self._links: dict[str, NodeLink] = {}
+        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._attached_name = ""
+        self._names: dict[str, str] = {}  # names of nodes, by their ids
+        self._list_keys = asyncio.Event()
+        self._listed_with: Client | None = None  # reports every change since the keys were listed
+        self._count_copies = asyncio.Event()
+        self._copies_found: Sequence[int] = ()  # chunks by copies, as the leader counted them last
+        self._copies_chosen: dict[str, int] = {}
+        self._drains = DrainMonitor(lambda: self.ask(lambda client: client.layout()), clock, self._named)
+
+    # -- watching
+
+    async def watch(self, emit: Emit) -> None:
+        self._emit = emit
+        attached = self._label if self._supervisor is None else ""
+        emit(events.SourceOpened(self._label, self._supervisor is not None and self._start, attached=attached))
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._keep_listing(), name="keys")
+            group.create_task(self._keep_counting(), name="copies")
+            group.create_task(self._drains.run(emit), name="drains")
+            if self._supervisor is None:
+                self._open_link(group, ATTACHED, "")
+                return
+            if self._start:
+                self._start_task = group.create_task(self._bring_up(self._supervisor), name="up")
+            await self._look_after(group, self._supervisor)
+
+    async def _bring_up(self, supervisor: Supervisor) -> None:
+        """Start the cluster. If this is cancelled, all nodes that it started are stopped."""
+        try:
+            await supervisor.bring_up(self._nodes_wanted, self._base_port)
+        except asyncio.CancelledError:
+            await supervisor.stop_started()
+            raise
+        except SourceError as error:
+            self._emit(events.Noted(Level.ERROR, f"The local cluster is not complete: {error}"))
+            if not self._links:
+                self._emit(events.SourceFailed(str(error)))
+
+    async def _look_after(self, group: asyncio.TaskGroup, supervisor: Supervisor) -> None:
+        before: tuple[LocalNode, ...] = ()
+        trouble = ""
+        while True:
+            self._look_now.clear()
+            try:
+                nodes = await supervisor.look()
+            except SourceError as error:
+                if str(error) != trouble:
+                    trouble = str(error)
+                    self._emit(events.Noted(Level.ERROR, trouble))
+            else:
+                trouble = ""
+                if nodes != before:
+                    before = nodes
+                    self._emit(events.LocalNodesListed(nodes))
+                self._adjust_links(group, nodes)
+            try:
+                async with asyncio.timeout(QUIET_LOOK_S if self._is_quiet(before) else LOOK_S):
+                    await self._look_now.wait()
+            except TimeoutError:
+                continue
+
+    def _is_quiet(self, nodes: Sequence[LocalNode]) -> bool:
+        """Will the links report the next change? They notice a node that ends, and its peers notice one that starts."""
+        return bool(self._clients()) and all(node.state is ProcessState.RUNNING for node in nodes)
+
+    def _adjust_links(self, group: asyncio.TaskGroup, nodes: Sequence[LocalNode]) -> None:
+        self._names |= {node.node: node.name for node in nodes if node.node}
+        wanted = {node.name: node.control for node in nodes if node.state is ProcessState.RUNNING and node.control}
+        for name, control in wanted.items():
+            if name not in self._links or self._links[name].control != control:
+                self._close_link(name)
+                self._open_link(group, name, control)
+        for name in [name for name in self._links if name not in wanted]:
+            self._close_link(name)
+
+    def _open_link(self, group: asyncio.TaskGroup, name: str, control: str) -> None:
+        link = NodeLink(
+            name,
+            control,
+            emit=self._heard,
+            clock=self._clock,
+            keys_moved=self._count_copies.set,
+            nodes_moved=self._nodes_moved,
+            named=self._named,
+            dial=self._dial,
+        )
+        self._links[name] = link
+        self._tasks[name] = group.create_task(link.run(), name=f"link {name}")
+
+    def _heard(self, event: events.SourceEvent) -> None:
+        self._drains.heard(event)
+        if isinstance(event, events.NodeReported) and event.report.copies_found != self._copies_found:
+            self._copies_found = event.report.copies_found
+            self._count_copies.set()
+        match event:
+            case events.NodeReported(link=link, report=report) if link == ATTACHED:
+                self._attached_name = report.name
+                self._names |= {peer.node: peer.name for peer in report.peers if peer.name}
+            case events.Noted(node=node) if node == ATTACHED and self._attached_name:
+                event = replace(event, node=self._attached_name)
+        self._emit(event)
+
+    def _close_link(self, name: str) -> None:
+        if name in self._links:
+            del self._links[name]
+            self._tasks.pop(name).cancel()
+
+    def _nodes_moved(self) -> None:
+        self._count_copies.set()
+        self._list_keys.set()
+        self._look_now.set()
+
+    def _named(self, text: str) -> str:
+        return with_names(text, self._names)
+
+    # -- keys
+
+    def _clients(self) -> list[Client]:
+        return [link.client for link in self._links.values() if link.client is not None]
+
+    def _client(self, link: str = "") -> Client:
+        """Any client, or the one of this link."""
+        if link:
+            there = self._links.get(link)
+            if there is None or there.client is None:
+                raise SourceError(f"{link} does not answer")
+            return there.client
+        clients = self._clients()
+        if not clients:
+            raise SourceError("no node answers; start one, then try again")
+        return clients[0]
+
+    def _any_client(self) -> Client:
+        """Any client, for a transfer that goes on after a lost link. PeerUnreachable: there is none at the moment."""
+        try:
+            return self._client()
+        except SourceError as error:
+            raise PeerUnreachable(THE_NODE, str(error)) from error
+
+    async def _keep_listing(self) -> None:
+        """List all keys when a link comes up, unless another link has reported all changes since the last listing."""
+        while True:
+            await self._list_keys.wait()
+            self._list_keys.clear()
+            clients = self._clients()
+            if not clients:
+                self._listed_with = None
+                continue
+            if self._listed_with in clients:
+                continue
+            self._listed_with = clients[0]
+            try:
+                await self._list(clients[0])
+            except SourceError as error:
+                self._listed_with = None
+                self._emit(events.Noted(Level.WARNING, f"Keys could not be listed: {error}"))
+                await self._clock.sleep(COUNT_PAUSE_S)
+                self._list_keys.set()
+
+    async def _list(self, client: Client) -> None:
+        self._emit(events.KeysRestarted())
+        after = ""
+        while True:
+            page = await self._page(client, after)
+            self._emit(events.KeysListed(tuple(page.entries), complete=not page.after))
+            after = page.after
+            if not after:
+                self._count_copies.set()
+                return
+
+    async def _keep_counting(self) -> None:
+        """Count copies after changes, and regularly in small clusters."""
+        while True:
+            try:
+                async with asyncio.timeout(COUNT_AGAIN_S):
+                    await self._count_copies.wait()
+            except TimeoutError:
+                pass
+            await self._clock.sleep(COUNT_PAUSE_S)
+            self._count_copies.clear()
+            clients = self._clients()
+            if not clients:
+                continue
+            with suppress(SourceError):  # an older node knows no such numbers
+                chosen = await self.ask(copies_chosen)
+                if chosen != self._copies_chosen:
+                    self._copies_chosen = chosen
+                    self._emit(events.CopiesChosen(chosen))
+            try:
+                await self._count(clients[0])
+            except SourceError:
+                self._count_copies.set()  # the link reports what is wrong
+                await self._clock.sleep(COUNT_AGAIN_S)
+
+    async def _count(self, client: Client) -> None:
+        after, counted = "", 0
+        while counted < COUNTED_KEYS_MAX:
+            page = await self._page(client, after, copies=True)
+            self._emit(events.KeysListed(tuple(page.entries), complete=False))
+            counted += len(page.entries)
+            after = page.after
+            if not after:
+                return
+
+    async def _page(self, client: Client, after: str, *, copies: bool = False) -> KeyPage:
+        return await self.ask(lambda _: client.page_keys(after=after, limit=PAGE, copies=copies))
+
+    # -- actions
+
+    def refresh(self, *, dial: bool = True) -> None:
+        if not dial:
+            for link in self._links.values():
+                link.stop_retrying()
+            return
+        self._listed_with = None
+        for event in (self._list_keys, self._count_copies, self._look_now):
+            event.set()
+        self._drains.look()
+        for link in self._links.values():
+            link.retry_now()
+
+    async def manage(self, act: Callable[[Supervisor], Awaitable[R]]) -> R:
+        if self._supervisor is None:
+            raise SourceError("the nodes of this cluster were not started here")
+        return await act(self._supervisor)
+
+    @property
+    def started_here(self) -> tuple[str, ...]:
+        return self._supervisor.started_here if self._supervisor is not None else ()
+
+    async def close(self, *, stop_nodes: bool) -> None:
+        if self._start_task is not None and not self._start_task.done():  # nodes that are to continue are started first
+            if stop_nodes:
+                self._start_task.cancel()
+            await asyncio.wait([self._start_task])
+        for name in list(self._links):
+            self._close_link(name)
+        if stop_nodes and self._supervisor is not None:
+            await self._supervisor.stop_started()
+
+    async def ask(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
+        client = self._client(link)  # if no node answers, this fails at once
+        try:
+            if wait_s is None:
+                return await lasting(lambda: use(self._any_client()))
+            async with asyncio.timeout(wait_s):
+                return await use(client)
+        except DfsError as error:
+            raise failure(error, self._named(str(error))) from error
+        except TimeoutError:
+            raise Unanswered(f"no answer within {wait_s:.0f} s") from None

@@ -1,0 +1,48 @@
+"""A source that refuses every call that would change the cluster or a process."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+from dfs_tui.cluster.connect import LazySource
+from dfs_tui.cluster.source import Source, SourceError
+
+R = TypeVar("R")
+REFUSAL = "this dashboard was opened with --read-only"
+QUESTIONS = frozenset((  # to a client, and about local nodes; a new one is refused until it is added here
+    "copies", "grouped_bytes_max", "kept_since", "list_access", "list_level", "log", "node_version", "operators",
+    "page_found", "page_history", "page_keys", "peers", "preview_layout", "retrieve", "retrieve_files", "retrieve_path",
+    "retrieve_stream", "stat", "status",
+))  # fmt: skip
+
+
+class ReadingClient:
+    """A client, or the supervisor of local nodes, that only answers questions."""
+
+    def __init__(self, client: object) -> None:
+        self._client = client
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in QUESTIONS:
+            raise SourceError(REFUSAL)
+        return getattr(self._client, name)
+
+
+class ReadOnlySource(LazySource):
+    """`source` without changes."""
+
+    started_here = ()
+
+    def __init__(self, source: Source) -> None:
+        super().__init__(lambda: source)
+        self._source = source
+
+    async def ask(self, use: Callable[[Any], Awaitable[R]], link: str = "", **how: Any) -> R:
+        return await super().ask(lambda client: use(ReadingClient(client)), link, **how)
+
+    async def manage(self, act: Callable[[Any], Awaitable[R]]) -> R:
+        return await super().manage(lambda nodes: act(ReadingClient(nodes)))
+
+    async def close(self, *, stop_nodes: bool) -> None:
+        await super().close(stop_nodes=False)

@@ -1,0 +1,73 @@
+"""Rows of a folder of this machine, and words for a comparison."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from dfs_tui.files.folders import PARENT
+from dfs_tui.files.state import KeyIndex
+from dfs_tui.local_pane.state import Comparison, Like
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import NOTHING, Cell, Column, Glyphs, Row, cell
+
+MACHINE_COLUMNS = (
+    Column("key", "NAME", 20, flex=1),
+    Column("size", "SIZE", 9, align="right"),
+    Column("age", "AGE", 6, align="right", priority=2),
+)
+_COMPARED = Column("like", "", 7)
+_NAME_WIDTH = 13  # at least, beside the result of a comparison
+
+
+def compared(columns: Sequence[Column]) -> tuple[Column, ...]:
+    """These columns with the result of a comparison behind the name, for which sizes give way on a narrow screen."""
+    name, *others = columns
+    rest = (replace(column, priority=column.priority + 1) for column in others)
+    return (replace(name, width=_NAME_WIDTH), _COMPARED, *rest)
+
+
+def like_cell(like: Like | None, *, machine: bool) -> Cell:
+    """How a file or folder on this side (`machine`, else the store) compares with the other one."""
+    if like is None:
+        return NOTHING
+    if like is Like.SAME:
+        return cell("same", "dim")
+    if like is (Like.HERE if machine else Like.THERE):
+        return cell("only", "accent")
+    changes = like & ~Like.SAME
+    if changes is (Like.NEWER if machine else Like.OLDER):
+        return cell("newer", "good")
+    if changes is (Like.OLDER if machine else Like.NEWER):
+        return cell("older", "warn")
+    return cell("differs", "warn")
+
+
+def machine_cells(row: str, index: KeyIndex, like: Like | None, wall_s: float, glyphs: Glyphs, width: int) -> Row:
+    """A file or folder of this machine. Sizes of folders are not known."""
+    if row == PARENT:
+        return {"key": cell("../", "dim")}
+    entry, is_folder = index.entries[row], row.endswith("/")
+    name = fmt.printable(row.rstrip("/"))
+    shown = fmt.clip_middle(name, width - is_folder, glyphs.ellipsis) if width else name
+    return {
+        "key": cell(f"{shown}/", "strong") if is_folder else cell(shown),
+        "like": like_cell(like, machine=True),
+        "size": NOTHING if is_folder else cell(fmt.size(entry.size)),
+        "age": cell(fmt.age(max(wall_s - entry.stored_ms / 1000, 0.0)), "dim"),
+    }
+
+
+def summary(found: Comparison) -> str:
+    """The result of a comparison in one line."""
+    words = {
+        Like.SAME: "same",
+        Like.NEWER: "newer here",
+        Like.OLDER: "newer in the store",
+        Like.OTHER: "changed",
+        Like.HERE: "only here",
+        Like.THERE: "only in the store",
+    }
+    counted = [f"{fmt.count(found.counts[like])} {word}" for like, word in words.items() if found.counts[like]]
+    counted += [f"{fmt.count(found.failed)} could not be read"] if found.failed else []
+    return ", ".join(counted) or "there are no files"

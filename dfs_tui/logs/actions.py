@@ -1,0 +1,134 @@
+"""Actions on the log."""
+
+from __future__ import annotations
+
+import io
+import time
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from dfs_core.client import IfExists
+from dfs_tui.cluster import local_fs
+from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.types import Level
+from dfs_tui.logs.activity import record_lines
+from dfs_tui.logs.render import TIMES
+from dfs_tui.logs.state import LEVELS, WINDOWS
+from dfs_tui.logs.view import LogsPane
+from dfs_tui.nodes.state import row_id
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Item
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
+from dfs_tui.widgets.path_dialogs import ask_file
+from dfs_tui.widgets.text_dialog import TextDialog
+
+if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
+
+_TIMES = {"clock": "the time of day", "exact": "date and time", "ago": "how long ago", "none": "no times"}
+
+
+class Logs(Controller):
+    """What the log shows, and writing it to a file."""
+
+    @property
+    def pane(self) -> LogsPane:
+        return self.app.main(LogsPane, "#logs")
+
+    def show_log_of(self, row: str) -> None:
+        """Show the log at the time of this row of the timeline."""
+        moment = next((moment for _, moment in self.bridge.timeline.rows() if moment.id == row), None)
+        if moment is not None:
+            self.app.enter("logs")
+            self.pane.follow(on=False)
+            self.pane.table.select(self.bridge.log.line_at(moment.wall_s))
+            self.app.draw()
+
+    def do_level(self) -> None:
+        log = self.bridge.log
+        log.show(log.filter.text, LEVELS[(LEVELS.index(log.level) + 1) % len(LEVELS)])
+        self.app.draw()
+
+    def do_node_lines(self) -> None:
+        log, names = self.bridge.log, self.bridge.log.nodes
+        rows = [row_id(self.bridge.view, name) for name in names]
+        first = rows.index(self.pane.node) if self.pane.node in rows else 0
+        names = ["", *names[first:], *names[:first]]  # the selected node comes first
+        log.show_node(names[(names.index(log.node) + 1) % len(names)] if log.node in names else "")
+        self.app.draw()
+
+    def do_window(self) -> None:
+        items = [
+            Item(key, key, words.capitalize(), "and nothing older" if seconds else "")
+            for key, seconds, words in WINDOWS
+        ]
+        shown = next((key for key, seconds, _ in WINDOWS if seconds == self.bridge.log.window_s), "0")
+        self.ask(MenuDialog("How far back?", items, self.glyphs, chosen=shown), self._after_window)
+
+    def _after_window(self, chosen: str) -> None:
+        seconds = next(seconds for key, seconds, _ in WINDOWS if key == chosen)
+        self.bridge.log.show_since(seconds, self.bridge.wall())
+        self.app.draw()
+
+    def do_follow(self) -> None:
+        pane = self.pane
+        pane.follow(on=not pane.follows)
+        self.app.draw()
+
+    def do_wrap(self) -> None:
+        pane = self.pane
+        line, followed = pane.line, pane.follows
+        pane.look = replace(pane.look, wrapped=not pane.look.wrapped)
+        self.app.draw()
+        if followed:
+            pane.follow(on=True)
+        else:
+            pane.table.select(line)
+        self.app.draw()
+
+    def do_times(self) -> None:
+        pane = self.pane
+        times = TIMES[(TIMES.index(pane.look.times) + 1) % len(TIMES)]
+        pane.look = replace(pane.look, times=times)
+        self.say(f"The log shows {_TIMES[times]}.")
+
+    def do_place_mark(self) -> None:
+        self.bridge.log.mark(self.bridge.wall())
+        self.app.draw()
+
+    def do_record(self) -> None:
+        line = self.bridge.log.lines.get(self.pane.line)
+        if line is None or line.mark:
+            return
+        self.show_dialog(TextDialog("Record", record_lines(line, self.app.size.width - 12), self.glyphs))
+
+    def do_save_log(self) -> None:
+        log = self.bridge.log
+        if not log.visible:
+            self.say("There is no line to write.")
+        elif self.app.is_web:
+            self.app.deliver_text(io.StringIO(log.text), save_filename=log_name(self.bridge.wall()))
+        else:
+            text = log.text  # new lines may arrive while the path is typed
+            place, name = self.app.transfers.downloads, log_name(self.bridge.wall())
+            dialog = ask_file(len(log.visible), place, name, local_fs.list_folder, self.glyphs)
+            self.ask(dialog, lambda place: self.run(save_log(self.bridge, place, text), "save"))
+
+
+def log_name(wall_s: float) -> str:
+    """The name of the file in a folder. Such names sort by time."""
+    return f"dfs-log-{time.strftime('%Y%m%d-%H%M%S', time.localtime(wall_s))}.txt"
+
+
+async def save_log(bridge: Bridge, place: str, text: str) -> None:
+    """Write `text` to a folder or path, never over an existing file, and report the result."""
+    try:
+        wanted = await local_fs.target_for(place, log_name(bridge.wall()), IfExists.NUMBER)
+        path = await local_fs.write_file(wanted, text)
+    except SourceError as error:
+        bridge.note(Level.ERROR, f"the log was not written: {error}")
+    else:
+        shown = fmt.tilde(path)
+        bridge.note(Level.INFO, f"Wrote {fmt.plural(text.count(chr(10)), 'line')} to {shown}")

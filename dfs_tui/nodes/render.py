@@ -1,0 +1,336 @@
+"""Rows, details and questions about nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+from rich.cells import cell_len
+
+from dfs_core.client import LayoutPreviewed, NodeStatus, OperatorStatus
+from dfs_core.client.summary_text import Effect, changed_shares, effects_of
+from dfs_tui.cluster.render import why_empty
+from dfs_tui.cluster.state import ClusterView, Connection
+from dfs_tui.nodes.state import EDITS, GONE, NodeRow, NodeState
+from dfs_tui.nodes.traffic import Moved
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Item, Row, Span, Tone, cell
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+NODE_COLUMNS = (
+    Column("node", "NODE", 8),
+    Column("state", "STATE", 10),
+    Column("address", "ADDRESS", 18, flex=1, priority=1),
+    Column("chunks", "CHUNKS ", 8, align="right"),  # the last cell is for an arrow
+    Column("bytes", "BYTES", 9, align="right"),
+    Column("free", "FREE", 9, align="right", priority=6),
+    Column("peers", "PEERS", 6, align="right", priority=2),
+    Column("role", "ROLE", 8, priority=3),
+    Column("up", "UP FOR", 9, align="right", priority=5),
+    Column("pid", "PID", 7, align="right", priority=7),
+)
+# With the full width, the load and rates are shown as well: at 120 columns, all before the role.
+NODE_COLUMNS_WIDE = (
+    *NODE_COLUMNS[:2],
+    Column("address", "ADDRESS", 15, flex=1, priority=1),
+    *NODE_COLUMNS[3:-3],
+    Column("cpu", "CPU", 4, align="right", priority=3),
+    Column("memory", "MEM", 4, align="right", priority=4),
+    Column("disk", "DISK", 4, align="right", priority=5),
+    Column("taken", "IN/s", 7, align="right", priority=7),
+    Column("handed", "OUT/s", 7, align="right", priority=8),
+    Column("role", "ROLE", 8, priority=9),
+    Column("rtt", "RTT ms", 6, align="right", priority=10),
+    Column("up", "UP FOR", 9, align="right", priority=11),
+    Column("pid", "PID", 7, align="right", priority=12),
+)
+STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of its glyph, and its tone
+    NodeState.UP: ("up", "good"),
+    NodeState.STARTING: ("starting", "accent"),
+    NodeState.STOPPING: ("leaving", "warn"),
+    NodeState.SUSPECT: ("suspect", "warn"),
+    NodeState.DOWN: ("down", "bad"),
+    NodeState.STOPPED: ("stopped", "dim"),
+    NodeState.KILLED: ("down", "bad"),
+    NodeState.FAILED: ("down", "bad"),
+    NodeState.DRAINING: ("leaving", "warn"),
+    NodeState.OUT: ("down", "bad"),
+    NodeState.UNKNOWN: ("suspect", "warn"),
+    NodeState.UNMADE: ("down", "bad"),
+}
+
+
+def _state(state: NodeState, glyphs: Glyphs) -> Span:
+    sign, tone = STATES[state]
+    return f"{getattr(glyphs, sign)} {state}", tone
+
+
+def node_cells(
+    row: NodeRow, glyphs: Glyphs, moved: Moved | None = None, *, changeable: bool = True, way: int = 0
+) -> Row:
+    """One row of the node table. For a node that does not answer, the reason is in place of its address and numbers.
+
+    `way`: the arrow beside its number of chunks.
+    """
+    chunks = fmt.count(row.chunks) if row.chunks >= 0 else glyphs.dash
+    quiet: Tone = "dim" if row.stale or row.state in GONE else ""
+    state, tone = _state(row.state, glyphs)
+    peers_tone: Tone = quiet or ("warn" if 0 <= row.peers_up < row.peers else "")
+    return {
+        "node": (
+            (fmt.printable(row.name), quiet or "strong"),
+            (f" {glyphs.leader}" if row.leader else "", quiet or "accent"),
+        ),
+        "=id": cell(row.node),  # for filters
+        "state": ((state, "dim" if row.stale else tone),),
+        **_address(row, quiet, changeable=changeable),
+        "chunks": ((chunks, quiet), (glyphs.way(way), "accent")),
+        "=chunks": cell(chunks),
+        "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, quiet),
+        "free": cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, quiet or "dim"),
+        "peers": cell(f"{row.peers_up}/{row.peers}" if row.peers >= 0 else glyphs.dash, peers_tone),
+        "role": cell("leader" if row.leader else row.role, quiet or "dim"),
+        **_speed(row, moved, glyphs, quiet),
+        "up": cell(fmt.age(row.up_s) if row.up_s > 0 and row.state not in GONE else glyphs.dash, quiet or "dim"),
+        "pid": cell(str(row.pid) if row.pid and row.state not in GONE else glyphs.dash, "dim"),
+        "cpu": _share(row.load.processor, glyphs, quiet),
+        "memory": _share(row.load.memory, glyphs, quiet),
+        "disk": _share(row.load.disk, glyphs, quiet),
+    }
+
+
+def _share(percent: int, glyphs: Glyphs, quiet: Tone) -> Cell:
+    return cell(f"{percent}%", quiet) if percent >= 0 else cell(glyphs.dash, "dim")
+
+
+def _speed(row: NodeRow, moved: Moved | None, glyphs: Glyphs, quiet: Tone) -> Row:
+    if moved is None or row.stale or row.state in GONE:
+        return dict.fromkeys(("taken", "handed", "rtt"), cell(glyphs.dash, "dim"))
+    return {
+        "taken": _rate(moved.taken.per_s),
+        "handed": _rate(moved.handed.per_s),
+        "rtt": cell(fmt.milliseconds(moved.rtt_ms) or glyphs.dash, quiet),
+    }
+
+
+def _rate(per_s: float) -> Cell:
+    return cell(fmt.size_short(round(per_s)), "accent" if per_s >= 1 else "dim")
+
+
+def _address(row: NodeRow, quiet: Tone, *, changeable: bool) -> Row:
+    """If no node answers, the last numbers stay, because the reason is shown above the table."""
+    address = fmt.printable(row.address)
+    if not row.note or (row.stale and row.chunks >= 0):
+        return {"address": cell(address, quiet)}
+    tone: Tone = "dim" if row.stale else "good" if row.safe else "warn"
+    said = row.note + ("; S starts it again" if row.local and row.state is NodeState.FAILED and changeable else "")
+    return {">address": ((f"{address}  " if address else "", "dim"), (fmt.printable(said), tone))}
+
+
+_BAR = 16
+_WIDTH = 62
+
+
+def node_detail(row: NodeRow, picture: ViewModel, load: str = "") -> list[Cell]:
+    """Lines with name and value. Unknown values are left out. `load`: that of its machine, if no graph shows it."""
+    glyphs = picture.glyphs
+    report = next((t.report for t in picture.view.reports.values() if t.report.node == row.node), None)
+    lines: list[Cell] = [(("state     ", "dim"), _state(row.state, glyphs))]
+    if row.wish is not None:
+        why = fmt.wrap(row.note.removeprefix(EDITS), _WIDTH)
+        lines += [(("          ", ""), (line, "warn")) for line in why]
+    elif row.note:
+        lines.append((("          ", ""), (fmt.printable(row.note), "good" if row.safe else "warn")))
+    lines += _what_next(row) if picture.changeable else []
+    lines += _fact("load", load)
+    if row.capacity_bytes > 0 and row.size_bytes >= 0:
+        used = charts.bar(row.size_bytes / row.capacity_bytes, _BAR, glyphs)
+        said = f"  {fmt.size(row.size_bytes)} of {fmt.size(row.capacity_bytes)}, {fmt.size(row.free_bytes)} free"
+        lines.append((("used      ", "dim"), *used, (said, "")))
+    if row.chunks >= 0:
+        lines += _fact("chunks", fmt.count(row.chunks))
+    lines += _fact("role", f"{row.role}{', leads the log' if row.leader else ''}")
+    lines += _fact("address", row.address)
+    if row.pid and row.state not in GONE:
+        lines += _fact("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
+    lines += _fact("version", row.version)
+    lines += _fact("node id", row.node)
+    lines += _fact("gateway", ", ".join(row.gateways))
+    return lines + (_own_words(report) if report is not None else [])
+
+
+def _fact(name: str, value: str) -> list[Cell]:
+    return [((f"{name:<10}", "dim"), (fmt.printable(value), ""))] if value else []
+
+
+def _own_words(report: NodeStatus) -> list[Cell]:
+    lines = _fact("stored", f"{fmt.size(report.stored_bytes)} received since it started")
+    lines += _fact("served", f"{fmt.size(report.served_bytes)} sent since it started")
+    if report.resync_length:
+        lines += _fact("resync", f"{fmt.plural(report.resync_length, 'chunk')} to check")
+    if report.damaged:
+        lines.append((("damaged   ", "dim"), (f"{fmt.plural(report.damaged, 'chunk')} set aside", "warn")))
+    return lines
+
+
+def _what_next(row: NodeRow) -> list[Cell]:
+    if not row.local:
+        return []
+    if row.wish is not None:
+        edits, forgets = " edits it and tries again, ", " forgets it"
+        return [(("          ", ""), ("a", "accent"), (edits, "dim"), ("ctrl+d", "accent"), (forgets, "dim"))]
+    if row.state in GONE:
+        return [(("          ", ""), ("S", "accent"), (" starts it", "dim"))]
+    stops, kills = " stops it cleanly, ", " kills it as a crash would"
+    return [(("          ", ""), ("H", "accent"), (stops, "dim"), ("K", "accent"), (kills, "dim"))]
+
+
+SHARES_MAX = 6
+_EFFECT_WIDTH = 9
+
+
+def preview_lines(
+    found: LayoutPreviewed,
+    names: Mapping[str, str],
+    seen_bytes_s: float = 0.0,
+    shares_max: int = SHARES_MAX,
+) -> list[Cell]:
+    """The effects of a change. `seen_bytes_s`: the rate of recent copies, for an estimate of the time.
+
+    `shares_max`: how many nodes are listed with what they would store.
+    """
+    effects = effects_of(found)
+    if found.moved_bytes and seen_bytes_s > 0:
+        takes = f"about {fmt.duration(found.moved_bytes / seen_bytes_s)} at the recent rate of {fmt.rate(seen_bytes_s)}"
+        effects.insert(1, Effect("takes", takes))
+    shares = changed_shares(found, lambda node: names.get(node, fmt.short_id(node)))
+    effects += shares[:shares_max]
+    if 0 < shares_max < len(shares):
+        effects.append(Effect("", f"and {fmt.plural(len(shares) - shares_max, 'more node')}", "dim"))
+    return [
+        _effect(fmt.clip(fmt.printable(name), _EFFECT_WIDTH - 1, "."), text, gravity) for name, text, gravity in effects
+    ]
+
+
+def preview_line(name: str, found: LayoutPreviewed | str) -> Cell:
+    """The effects for one of several nodes, in one line."""
+    shown = fmt.clip(fmt.printable(name), _EFFECT_WIDTH - 1, ".")
+    if isinstance(found, str):
+        return _effect(shown, f"not known: {fmt.printable(found)}", "warn")
+    moves = f"moves {fmt.plural(found.moved_chunks, 'copy', 'copies')}, {fmt.size(found.moved_bytes)}"
+    if found.lost_chunks:
+        return _effect(shown, f"{moves}; {fmt.plural(found.lost_chunks, 'chunk')} would have no copy left", "bad")
+    if found.at_risk_chunks:
+        return _effect(shown, f"{moves}; {fmt.plural(found.at_risk_chunks, 'chunk')} at risk meanwhile", "warn")
+    return _effect(shown, f"{moves}; nothing at risk")
+
+
+def _effect(name: str, value: str, tone: Tone = "") -> Cell:
+    return ((f"{name:<{_EFFECT_WIDTH}}", "dim"), (value, tone))
+
+
+_LOG_TONES: dict[str, Tone] = {"ERROR": "bad", "WARN": "warn", "INFO": "", "DEBUG": "dim"}
+
+
+def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[Item]:
+    """All actions on these nodes. An action that is not possible with any of them says why."""
+    if all(row.wish is not None for row in rows):
+        return [
+            Item("add", "a", "Try again", "after its values are edited"),
+            Item("remove_node", "ctrl+d", "Forget", "it was never created"),
+        ]
+    one = len(rows) == 1
+    here = [row for row in rows if row.local and row.wish is None and can_run_nodes]
+    elsewhere = "" if here else "it runs elsewhere" if one else "they run elsewhere"
+    runs = "" if any(row.state in GONE for row in here) else "it runs already" if one else "they run already"
+    ended = "" if any(row.state not in GONE for row in here) else "it does not run" if one else "they do not run"
+    return [
+        Item("start", "S", "Start", "its process; its chunks count again at once", elsewhere or runs),
+        Item("stop", "H", "Stop", "cleanly; it keeps its data", elsewhere or ended),
+        Item("restart", "ctrl+t", "Restart", "stop and start", elsewhere),
+        Item("kill", "K", "Kill", "at once, as a crash would (SIGKILL)", elsewhere or ended),
+        Item("drain", "D", "Drain", "move everything off it; again: end that"),
+        Item("node_log", "l", "Log", "the end of its own log", elsewhere),
+        Item("remove_node", "ctrl+d", "Remove", "for ever; a local one with its folder"),
+    ]
+
+
+def log_line(text: str) -> Cell:
+    """A line of a node's own log, coloured by its level."""
+    level = next((level for level in _LOG_TONES if level in text[:60].upper()), "")
+    return cell(fmt.printable(text), _LOG_TONES.get(level, ""))
+
+
+class Consequences(msgspec.Struct, frozen=True):
+    """`lines` for people. `grave`: until the node is back, data would be unreadable or storing impossible."""
+
+    lines: tuple[str, ...]
+    grave: bool
+
+
+def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Consequences:
+    """The consequences of ending the processes of `rows` now. `moving`: transfers that are under way."""
+    newest = view.freshest
+    if newest is None:
+        return Consequences((), False)
+    report = newest.report
+    lines: list[str] = []
+    grave = False
+    names = fmt.named([row.name for row in rows])
+    chunks = sum(max(row.chunks, 0) for row in rows)
+    if chunks:
+        size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))
+        copies = "copies of chunks" if len(rows) > 1 else "chunk" if chunks == 1 else "chunks"
+        less = "are out of reach then" if len(rows) > 1 else "will have one copy less"
+        lines.append(f"{fmt.count(chunks)} {copies} ({size}) on {names} {less}.")
+        alone = sum(report.copies_found[1 : len(rows) + 1])  # chunks that may have all their copies on these nodes
+        if alone:
+            grave = True
+            verb = "has" if alone == 1 else "have"
+            few = "one copy only" if len(rows) == 1 else f"{len(rows)} copies or fewer"
+            what = f"what is on {names}{' only' if len(rows) > 1 else ''}"
+            lines.append(f"{fmt.plural(alone, 'chunk')} {verb} {few}: {what} cannot be read then.")
+        elif report.copies_found:
+            lines.append("Every chunk has a copy elsewhere: all stays readable.")
+    voters = [peer for peer in report.peers if peer.voter and peer.member_state not in ("out", "removed")]
+    up = [peer for peer in voters if peer.liveness in ("self", "up") and peer.node not in {row.node for row in rows}]
+    if voters and 2 * len(up) <= len(voters):
+        grave = True
+        lines.append(f"Only {len(up)} of {len(voters)} voters would be left: nothing can be stored until one is back.")
+    if moving:
+        go = "it continues through other nodes, or says" if moving == 1 else "they continue through other nodes, or say"
+        lines.append(f"{fmt.plural(moving, 'transfer')} under way: {go} why not.")
+    return Consequences(tuple(lines), grave)
+
+
+_OPERATORS_LEAST = 4  # lines: a blank one, the heading, an operator, and how many more there are
+
+
+def operator_lines(operators: Sequence[OperatorStatus], room: int) -> list[Cell]:
+    """A line for each, below a heading, in at most `room` lines. If that is too little, one line with their number."""
+    if not operators:
+        return []
+    if room < _OPERATORS_LEAST:
+        return [cell(f"{fmt.plural(len(operators), 'operator')}: 'dfs-core peers --operators' lists all", "dim")]
+    width = max(cell_len(fmt.printable(one.name)) for one in operators)
+    lines: list[Cell] = [(), cell("Operators", "strong")]
+    shown = len(operators) if len(operators) + len(lines) <= room else max(room - len(lines) - 1, 1)
+    for one in operators[:shown]:
+        seen = "never seen" if one.seen_s < 0 else f"seen {fmt.age(one.seen_s)} ago"
+        by = f"invited by {fmt.printable(one.invited_by)}, " if one.invited_by else ""
+        name = fmt.pad(fmt.printable(one.name), width + 2)
+        lines.append(((name, ""), (f"{one.can:<8}", "accent"), (f"{by}{seen}", "dim")))
+    if left := len(operators) - shown:
+        lines.append(cell(f"and {left} more; 'dfs-core peers --operators' lists them", "dim"))
+    return lines
+
+
+def nodes_empty(picture: ViewModel) -> list[Cell]:
+    """Shown if the node table has no rows."""
+    if picture.view.connection is Connection.OPENING and picture.view.can_run_nodes:
+        return [cell("Starting three nodes on this machine. The first time this takes a few seconds.", "accent")]
+    return why_empty(picture, "Nodes") or [cell("No node has reported yet.", "dim")]

@@ -1,0 +1,325 @@
+"""Actions on background workers, the repair limit and the recovery sheet."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from dfs_core.client import Freeable, WorkerStatus
+from dfs_core.client.summary_text import FREEABLE, HARMLESS
+from dfs_tui.cluster.connect import is_elsewhere
+from dfs_tui.cluster.controller import Controller
+from dfs_tui.cluster.events import RepairLimitAsked
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.types import Level, Sheet
+from dfs_tui.repair.render import limit_words, next_limit
+from dfs_tui.repair.state import (
+    EVERY,
+    WorkerAt,
+    WorkerRequest,
+    done_words,
+    line_of,
+    pace_items,
+    parse_worker_request,
+    worker_items,
+    worker_nodes,
+    worker_rows,
+)
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.confirm_dialogs import MenuDialog
+from dfs_tui.widgets.filter import size_of
+
+if TYPE_CHECKING:
+    from dfs_tui.app.event_bridge import Bridge
+
+LIMIT = "repair_bytes_s"  # the name of the setting
+
+
+class Repair(Controller):
+    """Actions apply to the marked workers, else to the one under the cursor."""
+
+    def prepare(self) -> None:
+        self._limiting = asyncio.Lock()  # otherwise a quick second step could overtake the first
+
+    # -- workers
+
+    def _workers(self) -> dict[WorkerAt, WorkerStatus]:
+        """The selected workers."""
+        rows = worker_rows(self.bridge.view)
+        found = [row for row in self.app.lists.selected_rows() if row in rows]
+        if not found:
+            self.say("No worker is selected.", Level.WARNING)
+        return {_at(row, rows[row]): rows[row][1] for row in found}
+
+    def _every(self, worker: str, node: str = "") -> list[WorkerAt]:
+        """The workers of this name (or all), on one node or on all nodes that answer."""
+        every = [_at(row, told) for row, told in worker_rows(self.bridge.view).items()]
+        return [at for at in every if worker in (EVERY, at.worker) and node in ("", at.node)]
+
+    def do_pause_worker(self) -> None:
+        found = self._workers()
+        going = [at for at, worker in found.items() if not worker.paused]
+        self._set("pause" if going else "resume", going or list(found))
+        self.app.lists.unmark()
+
+    def do_pace_worker(self) -> None:
+        found = self._workers()
+        if found:
+            self._ask_pace(list(found), now=next(iter(found.values())).pace)
+
+    def _ask_pace(self, chosen: list[WorkerAt], *, now: float = -1.0, everywhere: bool = False) -> None:
+        whose = chosen[0].worker + (f" on {chosen[0].node}" if len(chosen) == 1 else f" and others, {len(chosen)}")
+        dialog = MenuDialog(f"Pace of {whose}: rest divided by work", pace_items(), self.glyphs, chosen=f"{now:g}")
+
+        def after(pace: str) -> None:
+            self._set("pace", chosen, float(pace), everywhere=everywhere)
+            self.app.lists.unmark()
+
+        self.ask(dialog, after)
+
+    def _set(self, action: str, chosen: Sequence[WorkerAt], pace: float = 0.0, *, everywhere: bool = False) -> None:
+        """Tell all nodes at once, or each of these workers."""
+        groups = [(chosen, "")] if everywhere and chosen else [([at], at.node) for at in chosen]
+        for group, node in groups:
+            self.run(set_workers(self.bridge, WorkerRequest(action, group[0].worker, node, pace), group), "workers")
+
+    def do_worker_actions(self) -> None:
+        rows = worker_rows(self.bridge.view)
+        row = self.app.pane.main_table().cursor_id
+        if row not in rows:
+            self.say("No worker is selected.", Level.WARNING)
+            return
+        at = _at(row, rows[row])
+        items = worker_items(at, paused=rows[row][1].paused, nodes=len(worker_nodes(self.bridge.view)))
+        dialog = MenuDialog(f"What to do with {at.worker} of {at.node}", items, self.glyphs)
+        self.ask(dialog, lambda chosen: self._after_worker_actions(chosen, at))
+
+    def _after_worker_actions(self, chosen: str, at: WorkerAt) -> None:
+        action, everywhere = chosen.removesuffix("_every"), chosen.endswith("_every")
+        workers = self._every(at.worker) if everywhere else [at]
+        if action == "pace":
+            self._ask_pace(workers, everywhere=everywhere)
+        elif action == "scrub":
+            nodes = worker_nodes(self.bridge.view) if everywhere else [(at.link, at.node)]
+            self.run(scrub(self.bridge, nodes, everywhere=everywhere), "scrub")
+        elif action in ("collect", "free"):
+            self.obey_worker_command(action, ())
+        else:
+            self._set(action, workers, everywhere=everywhere)
+
+    async def _free(self) -> None:
+        """Show what can be deleted to make room, and delete it after a question."""
+        found = await self.bridge.answer(self.bridge.source.ask(lambda client: client.free()))
+        if isinstance(found, str):
+            self.say(found, Level.WARNING)
+            return
+        there = [each for each in found.kinds if each.count]
+        harmless = [each for each in there if each.kind in HARMLESS]
+        if not there:
+            self.say("Nothing can be deleted to make room.")
+            return
+        lines = [f"{each.kind}: {fmt.size(each.bytes)}. Lost with it: {FREEABLE[each.kind][1]}." for each in there]
+
+        def delete(chosen: Sequence[Freeable]) -> None:
+            kinds, size = [each.kind for each in chosen], sum(each.bytes for each in chosen)
+            self.run(free(self.bridge, kinds, size), "free")
+
+        answers = [("F", "Free what loses no file", partial(delete, harmless))] if harmless else []
+        answers += [("A", "Free all", partial(delete, there))] if len(harmless) < len(there) else []
+        self.confirm("Make room?", lines, *answers, danger=True)
+
+    def obey_worker_command(self, name: str, words: tuple[str, ...]) -> None:
+        """Carry out `workers ACTION WORKER [NODE]`, `scrub [NODE]`, `collect` or `free`."""
+        if not self.app.offers("pause_worker"):
+            self.say("This dashboard was opened with --read-only.", Level.WARNING)
+        elif name == "collect":
+            self.run(collect(self.bridge), "collect")
+        elif name == "free":
+            self.run(self._free(), "free")
+        elif name == "scrub":
+            nodes = [node for node in worker_nodes(self.bridge.view) if not words or words[0] == node[1]]
+            if nodes:
+                self.run(scrub(self.bridge, nodes, everywhere=not words), "scrub")
+            else:
+                self.say(self._unknown(words[0] if words else ""), Level.WARNING)
+        else:
+            self._obey_workers(words)
+
+    def _obey_workers(self, words: tuple[str, ...]) -> None:
+        request = parse_worker_request(words)
+        if isinstance(request, str):
+            self.say(request, Level.WARNING)
+            return
+        chosen = self._every(request.worker, request.node)
+        if chosen:
+            self.run(set_workers(self.bridge, request, chosen), "workers")
+        elif not self._every(EVERY, request.node):
+            self.say(self._unknown(request.node), Level.WARNING)
+        else:
+            names = ", ".join(sorted({at.worker for at in self._every(EVERY)}))
+            self.say(f"There is no worker {request.worker}; there are {names}.", Level.WARNING)
+
+    @staticmethod
+    def _unknown(node: str) -> str:
+        return f"There is no node {node} that answers here." if node else "No node answers."
+
+    # -- the recovery sheet
+
+    def do_recovery(self) -> None:
+        from dfs_tui.repair.recovery_sheet import SheetDialog  # dialogs are imported when one is opened
+
+        newest = self.bridge.view.freshest
+        if newest is None:
+            self.say("No node answers.", Level.WARNING)
+            return
+        read = None if self.app.is_web else partial(recovery_sheet, self.bridge, self.app.clusters.place)
+        dialog = SheetDialog(read, self.glyphs, confirmed=newest.report.recovery_confirmed)
+        self.ask(dialog, lambda _: self.run(confirm_recovery(self.bridge), "confirm"))
+
+    # -- repairing
+
+    def do_repair_now(self) -> None:
+        self.run(repair_now(self.bridge), "repair")
+
+    async def set_repair_rate(self, rate: str) -> None:
+        """Carry out `repair RATE`."""
+        bytes_s = size_of(rate)
+        if bytes_s is None:
+            self.say(f"How fast? 80M is 80 MiB a second, 0 as fast as it can; not '{rate}'.", Level.WARNING)
+        elif self.app.read_only:
+            self.say("This dashboard was opened with --read-only.", Level.WARNING)
+        else:
+            await limit_repair(self.bridge, bytes_s)
+
+    def do_limit_less(self) -> None:
+        self._limit(-1)
+
+    def do_limit_more(self) -> None:
+        self._limit(1)
+
+    def _limit(self, step: int) -> None:
+        self.app.pump()  # the last key press may have changed it
+        view = self.bridge.view
+        newest = view.freshest
+        if newest is None or view.repair_limit < 0:
+            self.say("The repair limit is not known yet.", Level.WARNING)
+            return
+        limit = next_limit(view.repair_limit, step, newest.report.repair.rate)
+        if limit == view.repair_limit:
+            self.say(f"It cannot go {'faster' if step > 0 else 'slower'}: the limit is {limit_words(limit)}.")
+            return
+        self.bridge.receive(RepairLimitAsked(limit))  # shown before the nodes confirm it
+        self.run(self._set_limit(limit), "limit")
+        self.app.pump()
+
+    async def _set_limit(self, limit: int) -> None:
+        async with self._limiting:
+            await limit_repair(self.bridge, limit)
+
+
+def _at(row: str, told: tuple[str, WorkerStatus]) -> WorkerAt:
+    return WorkerAt(row.rpartition("/")[0], told[0], told[1].name)
+
+
+# -- the work, with the cluster where it began. Each action reports its result in one line.
+
+
+async def repair_now(bridge: Bridge) -> None:
+    """Repair everything now, without waiting for retries."""
+    with bridge.doing("dfs-core repair", "nothing was started", ":repair") as doing:
+        started = await bridge.source.ask(lambda client: client.repair())
+        doing.said = f"{fmt.plural(len(started.hurried), 'node')} repair now, without waiting for retries"
+
+
+async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
+    """Limit the repair rate of the whole cluster."""
+    line, again = f"dfs-core settings {LIMIT} {bytes_s}", f":repair rate {bytes_s}"
+    with bridge.doing(line, "the repair limit was not changed", again) as doing:
+        await bridge.source.ask(lambda client: client.change_setting(LIMIT, bytes_s))
+        doing.said = f"Repair is limited to {fmt.rate(bytes_s)} on each node" if bytes_s else "Repair has no limit"
+    if doing.failed:
+        bridge.receive(RepairLimitAsked(-1))
+
+
+async def recovery_sheet(bridge: Bridge, place: str) -> Sheet | str:
+    """The sheet of the cluster at `place`, or why there is none."""
+    if is_elsewhere(place):
+        return "the recovery sheet is made from the files of a full node: look at it on that machine"
+    from dfs_core.local.recovery_sheet import BYTES_MAX, matrix_of, sheet_of  # imported here: few dashboards show it
+
+    begun = bridge.begin("dfs-core recovery show", ":recovery")
+    found = await bridge.answer(bridge.source.ask(sheet_of))
+    bridge.end(begun, found if isinstance(found, str) else "shown", failed=isinstance(found, str))
+    if isinstance(found, str):
+        return found
+    text = found.picture_text()
+    return Sheet(found.text(), tuple(map(tuple, matrix_of(text))) if len(text) <= BYTES_MAX else ())
+
+
+async def confirm_recovery(bridge: Bridge) -> None:
+    """Confirm for the whole cluster that the sheet is in a safe place."""
+    with bridge.doing("dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery") as doing:
+        await bridge.source.ask(lambda client: client.confirm_recovery())
+        doing.outcome = "confirmed: the recovery sheet is in a safe place"
+        doing.said = doing.outcome.capitalize()
+
+
+async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:
+    """Apply a request to these workers, all at the same time."""
+    begun = bridge.begin(line_of(request))
+    failed = await _each([(at.node, _set(bridge, at, request)) for at in chosen])
+    done = [at for at in chosen if at.node not in failed]
+    _conclude(bridge, begun, done_words(request, done) if done else "", failed, careful=request.action == "pause")
+
+
+async def _set(bridge: Bridge, at: WorkerAt, request: WorkerRequest) -> None:
+    await bridge.source.ask(lambda client: client.set_worker(at.worker, request.action, request.pace), at.link)
+
+
+async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere: bool) -> None:
+    """Let nodes (link and name) read all their chunks again now."""
+    begun = bridge.begin(":scrub" if everywhere else f":scrub {nodes[0][1]}")
+    failed = await _each([(name, bridge.source.ask(lambda client: client.start_scrub(), link)) for link, name in nodes])
+    done = [name for _, name in nodes if name not in failed]
+    verb = "reads all its chunks again" if len(done) == 1 else "read all their chunks again"
+    _conclude(bridge, begun, f"{fmt.listed(done, 'nodes')} now {verb}; 7 shows how far" if done else "", failed)
+
+
+async def collect(bridge: Bridge) -> None:
+    """Free chunks without references whose grace time is over."""
+    with bridge.doing("dfs-core collect", "nothing was collected", ":collect") as doing:
+        found = await bridge.source.ask(lambda client: client.collect())
+        amount = f"{fmt.plural(found.chunks, 'chunk')} of {fmt.size(found.bytes)}"
+        waiting = found.pending.chunks - found.pending.condemned_chunks
+        waits = f"; {fmt.plural(waiting, 'more')} wait for their grace time" if waiting else ""
+        doing.said = f"Nothing is collected now: {found.off}" if found.off else f"{amount} are being freed{waits}"
+
+
+async def free(bridge: Bridge, kinds: Sequence[str], size: int) -> None:
+    """Delete these kinds of `Freeable`, which have `size` bytes."""
+    with bridge.doing(f"dfs-core free {' '.join(kinds)}", "no room was made", ":free") as doing:
+        await bridge.source.ask(lambda client: client.free(kinds))
+        doing.said = f"{fmt.size(size)} become free within a minute"
+
+
+async def _each(asked: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:
+    """Which nodes failed, and why."""
+    found = await asyncio.gather(*(call for _, call in asked), return_exceptions=True)
+    failed: dict[str, str] = {}
+    for (name, _), error in zip(asked, found, strict=True):
+        if isinstance(error, SourceError):
+            failed[name] = str(error)
+        elif isinstance(error, BaseException):
+            raise error
+    return failed
+
+
+def _conclude(bridge: Bridge, begun: str, done: str, failed: dict[str, str], *, careful: bool = False) -> None:
+    for name, why in failed.items():
+        bridge.note(Level.ERROR, f"{name}: {why}")
+    if done:
+        bridge.note(Level.WARNING if careful else Level.INFO, done)
+    first = next(iter(failed.values()), "")
+    bridge.end(begun, first or done, failed=bool(failed))

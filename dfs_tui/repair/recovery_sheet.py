@@ -1,0 +1,153 @@
+"""The recovery sheet with its QR code: shown on demand, and confirmed."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+
+from rich.segment import Segment
+from rich.style import Style
+from textual import events
+from textual.app import ComposeResult
+from textual.containers import Horizontal
+from textual.strip import Strip
+from textual.widget import Widget
+
+from dfs_tui.cluster.types import Sheet
+from dfs_tui.widgets.cells import Cell, Glyphs, cell
+from dfs_tui.widgets.dialog import MARGIN, Dialog
+from dfs_tui.widgets.format import printable
+from dfs_tui.widgets.text_lines import Lines
+
+Code = Sequence[Sequence[bool]]
+CLOSED_WIDTH, TEXT_WIDTH, GAP = 70, 52, 2  # the text before and while the sheet is shown, and the space beside it
+FRAME_LINES, BUTTON_LINES, SAFE_LINES = 4, 2, 3
+WIDEST, HIGHEST = 0.96, 0.92  # of the screen, as in the style sheet
+_SCANNED = Style(color="#000000", bgcolor="#ffffff")  # scanners need dark modules on a light ground
+_HALVES = {(False, False): " ", (True, False): "▀", (False, True): "▄", (True, True): "█"}
+_ABOUT = (
+    "With this sheet and a vault node, the cluster can be restored after all full nodes are lost. Whoever has it can "
+    "read every stored file."
+)
+_SAFE = "Print it or write it down, and keep it away from these machines."
+_EXPORT = "'dfs-core recovery export sheet.png' writes the code to a file."
+_BROWSER = "A browser does not get it. In a terminal, 'dfs-core recovery show' prints it."
+
+
+class QrCode(Widget):
+    """Draws two rows of modules in each line."""
+
+    def __init__(self) -> None:
+        super().__init__(id="qr-code")
+        self._code: Code = ()
+
+    def set_code(self, code: Code) -> None:
+        """Show this code; empty: nothing."""
+        self._code = code
+        self.display = bool(code)
+        self.styles.width, self.styles.height = size_of(code)
+        self.refresh(layout=True)
+
+    def render_line(self, y: int) -> Strip:
+        rows = self._code[2 * y : 2 * y + 2]
+        if not rows:
+            return Strip.blank(self.size.width, self.rich_style)
+        below = rows[1] if len(rows) > 1 else [False] * len(rows[0])
+        return Strip([Segment("".join(_HALVES[pair] for pair in zip(rows[0], below, strict=True)), _SCANNED)])
+
+
+def size_of(code: Code) -> tuple[int, int]:
+    """The columns and lines of a code on screen."""
+    return (len(code[0]) if code else 0), -(-len(code) // 2)
+
+
+class SheetDialog(Dialog[str]):
+    """Returns "confirm" if the user says that the sheet is in a safe place.
+
+    `read` gets the sheet, or the reason why there is none; without it, the sheet can only be confirmed. The dialog
+    forgets the sheet when it closes and before a picture is taken of the screen.
+    """
+
+    def __init__(
+        self, read: Callable[[], Awaitable[Sheet | str]] | None, glyphs: Glyphs, *, confirmed: bool = False
+    ) -> None:
+        super().__init__(glyphs)
+        self._read = read
+        self._confirmed = confirmed
+        self._sheet: Sheet | None = None
+        self._trouble = ""
+        self._text, self._below, self._code = Lines("sheet-text"), Lines("sheet-below"), QrCode()
+        self._sides = Horizontal(self._text, self._code, id="sheet")
+
+    def compose(self) -> ComposeResult:
+        self._frame = self.frame("Recovery sheet", self._sides, self._below)
+        yield self._frame
+
+    def on_mount(self) -> None:
+        self._draw()
+
+    def on_resize(self) -> None:
+        self._draw()
+
+    def on_unmount(self) -> None:
+        self._sheet = None
+
+    def conceal(self) -> None:
+        """Hide the sheet. The key s shows it again."""
+        self._sheet = None
+        self._draw()
+
+    def on_key(self, event: events.Key) -> None:
+        if event.key == "s" and self._read is not None and self._sheet is None:
+            event.stop()
+            self.run_worker(self._show(self._read), group="sheet", exclusive=True, exit_on_error=False)
+        elif event.key == "c" and not self._confirmed:
+            event.stop()
+            self.dismiss("confirm")
+
+    async def _show(self, read: Callable[[], Awaitable[Sheet | str]]) -> None:
+        found = await read()
+        self._sheet = found if isinstance(found, Sheet) else None
+        self._trouble = found if isinstance(found, str) else ""
+        self._draw()
+
+    # -- drawing
+
+    def _draw(self) -> None:
+        if self._sheet is None:
+            lines, beside, width = self._about(), False, CLOSED_WIDTH
+            code: Code = ()
+        else:
+            heading, *letters = self._sheet.text.splitlines()
+            lines = [*self.paragraphs([heading], TEXT_WIDTH), *(cell(line, "strong") for line in letters)]
+            code, beside = self._fitting(self._sheet.code, len(lines))
+            width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
+            why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
+            lines += [(), *self.paragraphs([_SAFE, *([] if code else [why + _EXPORT])], TEXT_WIDTH)]
+        self._frame.styles.width = MARGIN + width
+        self._text.styles.width = TEXT_WIDTH + GAP if beside else "100%"
+        self._sides.styles.layout = "horizontal" if beside else "vertical"
+        self._code.set_code(code)
+        self._text.set_lines(lines)
+        self._below.set_lines([(), self.buttons(self._answers())])
+
+    def _about(self) -> list[Cell]:
+        """The text while the sheet is not shown."""
+        state = "It was confirmed that the sheet is in a safe place." if self._confirmed else _SAFE
+        said: list[str | Cell] = [_ABOUT, "", state, *(["", _BROWSER] if self._read is None else [])]
+        said += ["", cell(printable(self._trouble), "warn")] if self._trouble else []
+        return self.paragraphs(said, CLOSED_WIDTH)
+
+    def _fitting(self, code: Code, lines: int) -> tuple[Code, bool]:
+        """The code if it fits the screen, and whether it stands beside the text instead of below."""
+        wide, high = size_of(code)
+        width, height = int(self.app.size.width * WIDEST) - MARGIN, int(self.app.size.height * HIGHEST) - FRAME_LINES
+        if self.glyphs.box == "ascii" or wide > width:
+            return (), False
+        beside = TEXT_WIDTH + GAP + wide <= width and high + BUTTON_LINES <= height
+        fits = beside or lines + SAFE_LINES + high + BUTTON_LINES <= height
+        return (code, beside) if fits else ((), False)
+
+    def _answers(self) -> list[tuple[str, str]]:
+        shows = [("s", "Show it here")] if self._read is not None and self._sheet is None else []
+        confirms = [] if self._confirmed else [("c", "It is in a safe place")]
+        return [*shows, *confirms, ("esc", "Close")]

@@ -1,0 +1,122 @@
+"""Rows and texts of the view Folders, and two versions of a file side by side."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from difflib import SequenceMatcher
+from typing import NamedTuple
+
+from dfs_core.client.sync_service.status_text import STOPPED, summary
+from dfs_tui.sync.state import FolderIssue, Synced
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import NOTHING, Cell, Column, Glyphs, Row, Tone, cell
+
+LINES_MAX = 5000  # of each version
+FOLDER_COLUMNS = (
+    Column("folder", "FOLDER", 16, flex=2),
+    Column("key", "KEY", 10, flex=1, priority=1),
+    Column("state", "STATE", 24, flex=2),
+    Column("run", "LAST RUN", 16, priority=2),
+    Column("files", "FILES", 7, "right", priority=3),
+    Column("excluded", "EXCLUDED", 8, "right", priority=5),
+    Column("conflicts", "CONFLICTS", 9, "right", priority=4),
+)
+MATTER_COLUMNS = (
+    Column("what", "WHAT", 10),
+    Column("text", "FILE", 24, flex=1),
+    Column("size", "SIZE", 8, "right", priority=1),
+    Column("at", "WHEN", 16, priority=2),
+)
+VERSION_COLUMNS = (Column("current", "", 20, flex=1), Column("copy", "", 20, flex=1))
+_TONES: dict[str, Tone] = {"same": "good", "working": "accent", "waits": "bad", "trouble": "warn", "stopped": "bad"}
+_SIGNS = {"same": "done", "working": "starting", "waits": "attention", "trouble": "suspect", "stopped": "stopped"}
+_KINDS: dict[str, Tone] = {"question": "bad", "conflict": "warn", "problem": "warn", "pending": "accent"}
+
+
+def folder_cells(one: Synced, glyphs: Glyphs) -> Row:
+    """One row."""
+    folder, state = one
+    sign = getattr(glyphs, _SIGNS.get(state.state, "queued"))
+    return {
+        "folder": cell(fmt.printable(fmt.tilde(folder.path)), "strong"),
+        "key": cell(fmt.printable(f"{folder.key}/")),
+        "state": cell(f"{sign} {summary(state)}", _TONES.get(state.state, "dim")),
+        "run": cell(fmt.when(state.run_ms / 1000) if state.run_ms else "never", "dim"),
+        "files": cell(fmt.count(state.files)),
+        "excluded": cell(fmt.count(state.excluded) if state.excluded else ""),
+        "conflicts": cell(str(len(state.conflicts)) if state.conflicts else "", "warn"),
+    }
+
+
+def matter_cells(matter: FolderIssue) -> Row:
+    """One row."""
+    text = fmt.printable(matter.text)
+    is_done = matter.kind == "recent"
+    return {
+        "what": cell(matter.what, "dim" if is_done else _KINDS[matter.kind]),
+        ">text" if matter.kind in ("question", "problem") else "text": cell(text, "dim" if is_done else ""),
+        "size": cell(fmt.size(matter.size) if matter.size >= 0 else ""),
+        "at": cell(fmt.when(matter.at_ms / 1000) if matter.at_ms else "", "dim"),
+    }
+
+
+def nothing_synced(known: Sequence[Synced] | str | None, *, changeable: bool) -> list[Cell]:
+    """Shown if there is no folder."""
+    if known is None:
+        return [cell("Looking ...", "dim")]
+    if isinstance(known, str):
+        return [cell(fmt.printable(known), "bad")]
+    return [
+        cell("No folder of this machine is kept the same by itself.", "strong"),
+        (),
+        (("A" if changeable else "'dfs-core folder add'", "accent"), (" adds one, such as ~/Documents.", "")),
+        cell("Do the same on your other machines, and each has what you change on the others."),
+    ]
+
+
+def stopped_text(*, changeable: bool) -> str:
+    """Why nothing is kept the same, and what helps."""
+    said = f"{STOPPED.partition(':')[0]}: R starts it" if changeable else STOPPED
+    return f"{said[:1].upper()}{said[1:]}."
+
+
+class Version(NamedTuple):
+    """One of two versions. `text` None: it cannot be shown line by line. `size` -1: it is gone."""
+
+    name: str
+    size: int
+    wall_s: float
+    text: str | None
+
+
+def beside(current: Version, copy: Version) -> Iterator[Row]:
+    """Both versions, with equal lines in the same row."""
+
+    def row(left: Cell, right: Cell) -> Row:
+        return {"current": left, "copy": right}
+
+    both = current, copy
+    yield row(*(cell(fmt.printable(one.name), "strong") for one in both))
+    yield row(*(cell(_facts(one), "dim") for one in both))
+    yield row(NOTHING, NOTHING)
+    if current.text is None or copy.text is None:
+        yield row(*(cell("is not text" if one.text is None and one.size >= 0 else "", "dim") for one in both))
+        return
+    old, new = (one.text.splitlines()[:LINES_MAX] for one in both if one.text is not None)
+    for how, start, end, first, last in SequenceMatcher(None, old, new).get_opcodes():
+        tone: Tone = "dim" if how == "equal" else "accent"
+        for number in range(max(end - start, last - first)):
+            yield row(
+                _line(old, start + number, end, tone),
+                _line(new, first + number, last, tone),
+            )
+
+
+def _facts(version: Version) -> str:
+    if version.size < 0:
+        return "is gone"
+    return f"{fmt.size(version.size)}, changed {fmt.when(version.wall_s)}"
+
+
+def _line(lines: Sequence[str], at: int, end: int, tone: Tone) -> Cell:
+    return cell(fmt.printable(lines[at].expandtabs()), tone) if at < end else NOTHING

@@ -1,0 +1,99 @@
+"""8 Folders: what this machine keeps the same, and below it what there is to do about the selected one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, ClassVar
+
+from textual.binding import Binding, BindingType
+
+from dfs_core.util.format import tilde
+from dfs_tui.cluster.pane import Pane
+from dfs_tui.sync.render import (
+    FOLDER_COLUMNS,
+    MATTER_COLUMNS,
+    VERSION_COLUMNS,
+    Version,
+    beside,
+    folder_cells,
+    matter_cells,
+    nothing_synced,
+    stopped_text,
+)
+from dfs_tui.sync.state import FolderIssue, Synced, matters
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Glyphs, cell
+from dfs_tui.widgets.list_dialog import ListDialog
+from dfs_tui.widgets.table import VirtualTable
+from dfs_tui.widgets.text_lines import Lines
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+
+class SyncedPane(Pane):
+    """The folders are those of this machine, whatever cluster is on screen."""
+
+    view = "folders"
+    reported = False
+
+    def __init__(self) -> None:
+        super().__init__(VirtualTable("synced", FOLDER_COLUMNS, sorts="rows", noun="folder"))
+        self.matters = VirtualTable("matters", MATTER_COLUMNS, follow="start", noun="file")
+        self.boxes.append(self.matters)
+        self.known: Sequence[Synced] | str | None = None  # a text says why they are not known; None: not looked yet
+        self.shown: dict[str, FolderIssue] = {}  # about the selected folder, by row
+
+    @property
+    def selected(self) -> Synced | None:
+        """The folder under the cursor."""
+        known = () if self.known is None or isinstance(self.known, str) else self.known
+        return next((one for one in known if one.folder.id == self.table.cursor_id), None)
+
+    def show(self, picture: ViewModel) -> None:
+        known = self.known
+        folders = {} if known is None or isinstance(known, str) else {one.folder.id: one for one in known}
+        stopped = any(one.state.state == "stopped" for one in folders.values())
+        about = "of this machine, kept the same with the store"
+        self.table.set_title("Folders", stopped_text(changeable=picture.changeable) if stopped else about)
+        self.table.set_rows(
+            list(folders),
+            lambda row: folder_cells(folders[row], picture.glyphs),
+            empty=nothing_synced(known, changeable=picture.changeable),
+        )
+        chosen = self.selected
+        self.shown = {matter.id: matter for matter in matters(chosen)} if chosen is not None else {}
+        self.matters.set_title(fmt.printable(tilde(chosen.folder.path)) if chosen is not None else "", "")
+        empty = [cell("Nothing has happened yet." if chosen is not None else "", "dim")]
+        self.matters.set_rows(list(self.shown), lambda row: matter_cells(self.shown[row]), empty=empty)
+
+
+class ConflictDialog(ListDialog[str]):
+    """Both versions of a file. Returns `current`, `copy` or `both`."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("1", "keep('current')", show=False),
+        Binding("2", "keep('copy')", show=False),
+        Binding("b", "keep('both')", show=False),
+        Binding("q", "leave", show=False),
+    ]
+    kind = "-text"
+
+    def __init__(self, current: Version, copy: Version, glyphs: Glyphs) -> None:
+        below = Lines("conflict-below")
+        answers = [("1", "Keep the left one"), ("2", "Keep the right one"), ("b", "Keep both"), ("esc", "Decide later")]
+        below.set_lines([self.buttons(answers)])
+        super().__init__(
+            f"Two versions of {current.name}", VirtualTable("versions", VERSION_COLUMNS), glyphs, below=below, keys=""
+        )
+        self._rows = list(beside(current, copy))
+
+    def on_mount(self) -> None:
+        self.table.set_rows([str(number) for number in range(len(self._rows))], lambda row: self._rows[int(row)])
+
+    def choose(self, row: str) -> None:
+        """Enter is no answer."""
+
+    def action_keep(self, which: str) -> None:
+        """Close with this answer."""
+        self.dismiss(which)

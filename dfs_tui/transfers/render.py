@@ -1,0 +1,320 @@
+"""Rows and details of transfers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from dfs_tui.cluster.render import why_empty
+from dfs_tui.cluster.types import Direction, TransferState
+from dfs_tui.files.render import keys_empty
+from dfs_tui.transfers.state import NAMES, Summary, Transfer, in_order, in_tab, summarise
+from dfs_tui.widgets import charts
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import (
+    GAP,
+    NOTHING,
+    Cell,
+    Column,
+    Glyphs,
+    Placed,
+    Row,
+    Span,
+    Tone,
+    cell,
+    clip_cell,
+    fit,
+    text_of,
+)
+
+if TYPE_CHECKING:
+    from dfs_tui.app.view_model import ViewModel
+
+
+BAR_CELLS = 12
+WORTH_SAYING_S = 1.0  # a transfer that failed earlier shows no duration
+TRANSFER_COLUMNS = (
+    Column("name", "NAME", 26, flex=3),
+    Column("what", "WHAT", 10, priority=6),  # the arrow before the name says it, too
+    Column("progress", "PROGRESS", BAR_CELLS + 5),
+    Column("size", "DONE / SIZE", 20, align="right", priority=3),
+    Column("rate", "RATE", 10, align="right", priority=2),
+    Column("left", "TIME LEFT", 12, align="right", priority=1),
+    Column("place", "FROM / TO", 16, flex=2, priority=5),
+)
+
+
+def transfer_cells(
+    transfer: Transfer,
+    now: float,
+    glyphs: Glyphs,
+    *,
+    name_width: int = 0,
+    outcome_width: int = 0,
+    names: Mapping[str, str] | None = None,
+) -> Row:
+    """One row. `now` is monotonic; `names`: node names by id. Widths are in cells; 0: as wide as it is."""
+    sign = {
+        Direction.STORE: glyphs.store,
+        Direction.RETRIEVE: glyphs.retrieve,
+        Direction.REPAIR: glyphs.repair,
+    }[transfer.direction]
+    whole = name = fmt.printable(transfer.name)
+    first = f"{transfer.priority:+d} " if transfer.priority and not transfer.ended else ""
+    if name_width:
+        name = fmt.clip_middle(name, name_width - 2 - len(first), glyphs.ellipsis)
+    quiet: Tone = "dim" if transfer.ended else ""
+    head: Row = {
+        "name": ((f"{sign} ", quiet or "accent"), *(((first, "accent"),) if first else ()), (name, quiet)),
+        "what": cell(transfer.direction, "dim"),
+        "=name": cell(whole),
+        "=size": cell(fmt.size(max(transfer.size_bytes, 0))),
+    }
+    if transfer.ended:
+        return {**head, ">progress": _outcome(transfer, glyphs, outcome_width)}
+    return {
+        **head,
+        "progress": _progress(transfer, glyphs),
+        "size": cell(_amount(transfer), "dim"),
+        "rate": cell(_rate(transfer, now)),
+        "left": time_left(transfer, now, glyphs),
+        "place": cell(_acknowledged(transfer, names or {}) or fmt.printable(transfer.place), "dim"),
+    }
+
+
+def priority_words(name: str, priority: int, *, many: bool = False) -> str:
+    """The effect of a new priority; for several transfers, the effect of the step."""
+    go = "go" if many else "goes"
+    if not priority:
+        return f"{name} {go} in the default order"
+    return f"{name} {go} {'before' if priority > 0 else 'after'} others ({priority:+d}); files that are moving continue"
+
+
+def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
+    if transfer.state is TransferState.QUEUED:
+        return cell(f"{glyphs.queued} queued", "dim")
+    if transfer.state is TransferState.PAUSED:
+        done = fmt.percent(transfer.done_bytes, transfer.size_bytes)
+        return cell(f"{glyphs.stopped} paused {done}", "warn")
+    if transfer.size_bytes < 0:
+        return cell(fmt.size(transfer.done_bytes), "accent")
+    share = transfer.done_bytes / transfer.size_bytes if transfer.size_bytes else 0.0
+    return (
+        *_bar(transfer, min(share, 0.999), glyphs),
+        (f" {fmt.percent(transfer.done_bytes, transfer.size_bytes):>4}", ""),
+    )
+
+
+def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
+    """Layers of a store: bytes with all copies, safe bytes, sent bytes."""
+    if transfer.direction is not Direction.STORE or not transfer.size_bytes:
+        return charts.bar(share, BAR_CELLS, glyphs)
+    everywhere, safe = (done / transfer.size_bytes for done in (transfer.copied_bytes, transfer.safe_bytes))
+    shares: list[tuple[float, str, Tone]] = [
+        (everywhere, glyphs.full, "good"),
+        (safe, glyphs.safe, "accent"),
+        (share, glyphs.sent, "dim"),
+    ]
+    return charts.layers(shares, BAR_CELLS, glyphs)
+
+
+def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
+    """The chunks of a file by node, nodes with equal numbers together; empty if not known."""
+    chunks = transfer.heard.chunks
+    if transfer.direction is not Direction.STORE or transfer.files > 1 or not chunks:
+        return ""
+    holders: dict[int, list[str]] = {}
+    for name, count in sorted((names.get(node, fmt.short_id(node)), count) for node, count in chunks.items()):
+        holders.setdefault(count, []).append(fmt.printable(name))
+    return " ".join(f"{','.join(holders[count])} {count}" for count in sorted(holders, reverse=True))
+
+
+def _amount(transfer: Transfer) -> str:
+    if transfer.files > 1:
+        return f"{transfer.files_done} of {fmt.plural(transfer.files, 'file')}"
+    if transfer.size_bytes < 0 or transfer.state is TransferState.QUEUED:
+        return fmt.size(max(transfer.size_bytes, 0))
+    return f"{fmt.size(transfer.done_bytes)} / {fmt.size(transfer.size_bytes)}"
+
+
+def _rate(transfer: Transfer, now: float) -> str:
+    still = transfer.state is not TransferState.ACTIVE or transfer.rate.stalled_s(now) is not None
+    return "" if still or not transfer.done_bytes else fmt.rate(transfer.rate.per_s)
+
+
+def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
+    """The remaining time, or that nothing moves. If all bytes are sent, copies are still being confirmed."""
+    if transfer.state is TransferState.PAUSED:
+        return cell("p resumes", "dim")
+    if transfer.state is TransferState.QUEUED:
+        return ()
+    if transfer.size_bytes >= 0 and transfer.done_bytes >= transfer.size_bytes > 0:
+        return cell("confirming" if transfer.direction is Direction.STORE else "checking", "accent")
+    stalled = transfer.rate.stalled_s(now)
+    if stalled is not None:
+        return cell(f"stalled {fmt.age(stalled)}", "warn")
+    left = transfer.rate.remaining_s(transfer.size_bytes, now)
+    if left is not None:
+        return cell(fmt.duration(left))
+    return cell(glyphs.dash, "dim") if transfer.rate.settled(now) else ()
+
+
+def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
+    """The result: the error of a failed transfer, or the written path. Where it is narrow, the rate is more important
+    than the time and the number of files.
+    """
+    if transfer.state is TransferState.CANCELLED:
+        return ((f"{glyphs.stopped} cancelled", "warn"), (f"  {fmt.printable(transfer.text)}".rstrip(), "dim"))
+    if transfer.state is TransferState.FAILED:
+        took = transfer.ended_at - transfer.begun_at
+        after = f" after {fmt.duration(took)}" if took >= WORTH_SAYING_S else ""
+        return ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))
+    if transfer.state is TransferState.SKIPPED:
+        return ((f"{glyphs.done} skipped", "good"), (f"  {fmt.printable(transfer.text)}", "dim"))
+    took = transfer.ended_at - transfer.begun_at
+    many = f"{fmt.plural(transfer.files, 'file')}, " if transfer.files > 1 else ""
+    size, mean = fmt.size(max(transfer.size_bytes, 0)), transfer.mean_per_s
+    rate = f", {fmt.rate(mean)}" if mean else ""
+    done = f"{glyphs.done} {_WORDS[transfer.direction]}"
+    facts = [f"{many}{size} in {fmt.duration(took)}{rate}", f"{many}{size}{rate}", f"{size}{rate}"]
+    fitting = (fact for fact in facts if not width or len(done) + 2 + len(fact) <= width)
+    said: list[Span] = [(done, "good"), (f"  {next(fitting, facts[-1])}", "dim")]
+    if transfer.text:
+        said.append((f"  {fmt.printable(transfer.text)}", "warn"))
+    if transfer.place and transfer.direction is Direction.RETRIEVE:
+        said.append((f"  {glyphs.into} {fmt.printable(transfer.place)}", ""))
+    return tuple(said)
+
+
+_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved", Direction.REPAIR: "repaired"}
+
+
+def counts(summary: Summary) -> list[str]:
+    """The number of unfinished transfers by state."""
+    named = ((summary.active, "active"), (summary.paused, "paused"), (summary.queued, "queued"))
+    return [f"{count} {word}" for count, word in named if count]
+
+
+def what_is_left(summary: Summary) -> list[str]:
+    """The remaining bytes, and the time if it can be estimated."""
+    said = [f"{fmt.size(summary.left_bytes)} left"] if summary.under_way else []
+    return said + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
+
+
+def summary_line(summary: Summary, glyphs: Glyphs, width: int, *, pointer: str = "   5 Transfers") -> Cell:
+    """All transfers in one line. `pointer` names the view that lists them, if there is room."""
+    if not summary.under_way:
+        return ()
+    rate = fmt.rate(summary.store_rate + summary.retrieve_rate)
+    parts = [*counts(summary), rate, *what_is_left(summary)]
+    text = f"  {f' {glyphs.dot} '.join(parts)}"
+    bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
+    said: Cell = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), (text, ""))
+    return (*said, (pointer, "dim")) if pointer and len(text_of(said)) + len(pointer) < width else said
+
+
+def transfer_lines(transfer: Transfer, now: float, glyphs: Glyphs, names: Mapping[str, str], width: int) -> list[Cell]:
+    """Everything known about a transfer. `now` is monotonic."""
+    lines = [_fact("what", f"{transfer.direction} {fmt.printable(transfer.name)}")]
+    if transfer.files > 1:
+        lines.append(_fact("files", f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"))
+    if transfer.place:
+        lines.append(_fact("to" if transfer.direction is Direction.RETRIEVE else "from", fmt.printable(transfer.place)))
+    lines += [_fact("state", transfer.state, "bad" if transfer.state is TransferState.FAILED else "")]
+    lines += _amounts(transfer)
+    lines += _pace(transfer, now, glyphs)
+    if transfer.direction is Direction.STORE and transfer.heard.chunks:
+        found = sorted((names.get(node, fmt.short_id(node)), count) for node, count in transfer.heard.chunks.items())
+        of = " (of the last reported file)" if transfer.files > 1 else ""
+        lines.append(_fact("chunks", ", ".join(f"{name} {fmt.count(count)}" for name, count in found) + of))
+    if transfer.text:
+        tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
+        lines += [(), *(cell(text, tone) for text in fmt.wrap(fmt.printable(transfer.text), max(width, 20)))]
+    return lines
+
+
+def _amounts(transfer: Transfer) -> list[Cell]:
+    """The bytes that moved; of a store, also those that are safe and those with all copies."""
+    size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "an unknown length"
+    if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
+        return [_fact("size", size)]
+    moved = _fact("moved", f"{fmt.size(transfer.done_bytes)} of {size}")
+    if transfer.direction is not Direction.STORE:
+        return [moved]
+    return [
+        moved,
+        _fact("safe", f"{fmt.size(transfer.safe_bytes)}, on enough nodes"),
+        _fact("everywhere", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
+    ]
+
+
+def _pace(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
+    if transfer.state is TransferState.QUEUED:
+        return []
+    took = fmt.duration((transfer.ended_at or now) - transfer.begun_at)
+    if transfer.ended:
+        mean = f", {fmt.rate(transfer.mean_per_s)} on average" if transfer.mean_per_s else ""
+        return [_fact("took", took + mean)]
+    rate = fmt.rate(transfer.rate.per_s) if transfer.done_bytes else glyphs.dash
+    return [_fact("for", took), _fact("rate", rate), _fact("time left", text_of(time_left(transfer, now, glyphs)))]
+
+
+def _fact(name: str, value: str, tone: Tone = "") -> Cell:
+    return ((f"{name:<12}", "dim"), (value, tone))
+
+
+def tab_line(transfers: Iterable[Transfer], tab: str) -> Cell:
+    """All tabs with their counts, the current one marked."""
+    listed = list(transfers)
+    spans: list[Span] = [(" [ ]  ", "dim")]
+    for name in NAMES:
+        count = len(in_tab(listed, name))
+        tone: Tone = "accent" if name == tab else "dim"
+        said = f"{name} {count}" if count else name
+        spans.append((f"[{said}] " if name == tab else f" {said}  ", tone))
+    return tuple(spans)
+
+
+ROWS = 3  # transfers by name; the height is the same for fewer, so that the view does not jump
+
+
+def dock_lines(
+    transfers: Sequence[Transfer], now: float, glyphs: Glyphs, width: int, names: Mapping[str, str] | None = None
+) -> list[Cell]:
+    """Empty if there are no unfinished transfers, else 1 + ROWS lines. `names`: node names by id."""
+    summary = summary_line(summarise(transfers, now), glyphs, width)
+    if not summary:
+        return []
+    moving = [transfer for transfer in in_order(transfers) if not transfer.ended][:ROWS]
+    placed = fit(TRANSFER_COLUMNS, width - 2)
+    name_width = next(each.width for each in placed if each.column.name == "name")
+    rows = [transfer_cells(transfer, now, glyphs, name_width=name_width, names=names) for transfer in moving]
+    lines: list[Cell] = [((" ", ""), *summary)]
+    lines += [((" ", ""), *_joined(row, placed, glyphs.ellipsis)) for row in rows]
+    return [*lines, *[()] * (ROWS - len(rows))]
+
+
+def _joined(row: Row, placed: Sequence[Placed], ellipsis: str) -> Cell:
+    """The cells of a row, each padded to the width of its column."""
+    spans: list[Span] = []
+    for each in placed:
+        clipped, length = clip_cell(row.get(each.column.name, NOTHING), each.width, ellipsis)
+        fill: Span = (" " * (each.width - length), "")
+        spans += [fill, *clipped] if each.column.align == "right" else [*clipped, fill]
+        spans.append((" " * GAP, ""))
+    return tuple(spans[:-1])
+
+
+def transfers_empty(picture: ViewModel) -> list[Cell]:
+    """Shown if there are no transfers."""
+    absent = why_empty(picture, "Transfers")
+    if absent:
+        return absent
+    if not picture.keys.entries and not picture.keys.loading:
+        return keys_empty(picture)
+    stores: Cell = (("s", "accent"), (" stores, ", "dim")) if picture.changeable else ()
+    return [
+        cell("Nothing is being moved.", "dim"),
+        (),
+        (*stores, ("r", "accent"), (" retrieves the selected key", "dim")),
+    ]

@@ -1,0 +1,149 @@
+"""The dialog for retrieving: where to write the files, and what to do if they exist."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Sequence
+from typing import ClassVar
+
+from textual.binding import Binding, BindingType
+
+from dfs_core.client import IfExists, KeyEntry
+from dfs_tui.files.state import leaf_of, parent_of
+from dfs_tui.transfers.state import RetrieveRequested
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell
+from dfs_tui.widgets.fields import ListFolder
+from dfs_tui.widgets.path_completion import free_name
+from dfs_tui.widgets.path_dialogs import PlaceDialog
+
+KEYS_SHOWN = 5
+TAKEN_ROUND = (IfExists.NUMBER, IfExists.SKIP, IfExists.REPLACE)
+TAKEN_WORDS = {
+    IfExists.NUMBER: "the new file gets a number",
+    IfExists.SKIP: "the existing file stays",
+    IfExists.REPLACE: "the new file replaces it",
+}
+
+
+class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
+    """Returns what to retrieve and where to. Several keys go into one folder, with or without their own folders."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [  # keys that a text field does not use
+        Binding("ctrl+t", "taken", show=False),
+        Binding("ctrl+n", "flat", show=False),
+    ]
+
+    def __init__(
+        self,
+        entries: Sequence[KeyEntry],
+        place: str,
+        list_folder: ListFolder,
+        glyphs: Glyphs,
+        *,
+        name: str = "",
+        if_exists: IfExists = IfExists.NUMBER,
+    ) -> None:
+        """`name`: the file's name in a folder, if it is not the last part of the key (an older version)."""
+        self._entries = tuple(entries)
+        self._file_name = name
+        self._shared = shared_folder([entry.key for entry in entries])
+        self._if_exists = if_exists
+        self._many, self._flat = len(entries) > 1, False
+        noun = "folders" if all(entry.key.endswith("/") for entry in entries) else "keys"
+        title = f"Retrieve {f'{len(entries)} {noun}' if self._many else entries[0].key}"
+        above = self._about(glyphs.ellipsis)
+        super().__init__(
+            title, "to", place, list_folder, self._requests, self._written, self._ending, glyphs, above=above
+        )
+
+    def _about(self, ellipsis: str) -> list[Cell]:
+        lines: list[Cell] = []
+        for entry in self._entries[:KEYS_SHOWN]:
+            key = fmt.clip_middle(fmt.printable(entry.key), 54, ellipsis)
+            label = "        " if lines else "folder  " if entry.key.endswith("/") else "key     "
+            lines.append(((label, "dim"), (key, "strong"), (f"  {fmt.size(entry.size)}", "dim")))
+        if len(self._entries) > KEYS_SHOWN:
+            lines.append(cell(f"        and {fmt.count(len(self._entries) - KEYS_SHOWN)} more", "dim"))
+        if self._many:
+            lines.append((("total   ", "dim"), (fmt.size(sum(entry.size for entry in self._entries)), "")))
+        return [*lines, ()]
+
+    def _requests(self, typed: str) -> tuple[RetrieveRequested, ...]:
+        if not self._many:
+            entry = self._entries[0]
+            version = entry.version if self._file_name else 0
+            return (
+                RetrieveRequested(entry.key, entry.size, typed, version, self._file_name, if_exists=self._if_exists),
+            )
+        base = typed.rstrip("/") + "/"
+        names = [""] * len(self._entries)
+        if self._flat and self._if_exists is not IfExists.NUMBER:  # with numbers, the writer finds a free name itself
+            names = flat_names([entry.key for entry in self._entries])
+        return tuple(
+            RetrieveRequested(
+                entry.key,
+                entry.size,
+                base if self._flat else base + parent_of(entry.key[len(self._shared) :]),
+                name=name,
+                base=base,
+                if_exists=self._if_exists,
+            )
+            for entry, name in zip(self._entries, names, strict=True)
+        )
+
+    def action_taken(self) -> None:
+        """Change what happens to files that exist."""
+        self._if_exists = TAKEN_ROUND[(TAKEN_ROUND.index(self._if_exists) + 1) % len(TAKEN_ROUND)]
+        self.say()
+
+    def action_flat(self) -> None:
+        """Switch between keeping the folders and one folder for all files."""
+        self._flat = self._many and not self._flat
+        self.say()
+
+    def _written(self, typed: str) -> Sequence[Cell]:
+        leaf = fmt.printable(self._file_name or leaf_of(self._entries[0].key))
+        leaf += "/ with everything in it" if self._entries[0].key.endswith("/") else ""
+        if self._many:
+            where = f"{typed.rstrip('/')}/ ..., one file for each key"
+            said = f"{where}, {'all in this folder' if self._flat else 'in their own folders'}"
+        elif typed.endswith("/"):
+            said = f"{typed}{leaf}"
+        else:
+            return [(("writes  ", "dim"), (typed, ""), (", or into it if it is a folder", "dim"))]
+        return [(("writes  ", "dim"), (fmt.clip_middle(said, 60, self.glyphs.ellipsis), ""))]
+
+    def _ending(self) -> Sequence[Cell]:
+        warns = self._if_exists is IfExists.REPLACE
+        words = (f"{self.glyphs.attention} " if warns else "") + TAKEN_WORDS[self._if_exists]
+        if_exists = chosen("ctrl+t", ("number", "skip", "overwrite"), TAKEN_ROUND.index(self._if_exists))
+        lines: list[Cell] = [(*if_exists, (f" {words}", "warn" if warns else "dim"))]
+        if self._many:
+            lines.append(chosen("ctrl+n", ("keep folders", "names only"), int(self._flat)))
+        return [*lines, (), self.buttons([("enter", "Retrieve"), ("tab", "complete"), ("esc", "Cancel")])]
+
+
+def chosen(key: str, names: Sequence[str], which: int) -> Cell:
+    """A key and its options. Brackets mark the chosen one, so that it is visible without colours."""
+    spans: list[Span] = [(key, "accent"), (" ", "")]
+    for index, name in enumerate(names):
+        spans.append((f"[{name}]", "strong") if index == which else (f" {name} ", "dim"))
+    return tuple(spans)
+
+
+def flat_names(keys: Sequence[str]) -> list[str]:
+    """The last parts of keys. Equal ones get numbers, so that no two keys share a file."""
+    taken: set[str] = set()
+    names: list[str] = []
+    for key in keys:
+        taken.add(name := free_name(leaf_of(key), taken))
+        names.append(name)
+    return names
+
+
+def shared_folder(keys: Sequence[str]) -> str:
+    """The folder that contains all keys, with a slash at the end; empty if there is none."""
+    folders = [parent_of(key).rstrip("/") for key in keys]
+    shared = posixpath.commonpath(folders) if all(folders) else ""
+    return f"{shared}/" if shared else ""

@@ -1,0 +1,77 @@
+"""What is to be stored: files below paths, also of a text that was dropped.
+
+`dfs_core.client` decides which files belong to a folder and how they are named, as for the command line.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+
+from dfs_core.client.excludes import Excluded, Rules
+from dfs_core.client.filenames import is_folder_key, key_part
+from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.transfers.drop_parser import paths_in
+from dfs_tui.transfers.upload_plan import ALL, Found, Scan, Skipped
+from dfs_tui.widgets.path_completion import user_home
+
+SCAN_TIMEOUT_S = 120.0
+FILES_MAX = 200_000
+
+
+async def scan(paths: Sequence[str], excluded: Excluded = ALL) -> Scan:
+    """The files below `paths`. SourceError: a pattern is not valid, or the disk does not answer in time."""
+    return await with_deadline(SCAN_TIMEOUT_S, lambda: _scan(paths, excluded))
+
+
+async def dropped_paths(text: str) -> tuple[str, ...]:
+    """The existing absolute paths in a text that was dropped or pasted; empty if the text is something else."""
+    home = user_home()
+    return await with_deadline(DISK_TIMEOUT_S, lambda: paths_in(text, _exists, home=home))
+
+
+def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
+    from dfs_core.client import InvalidInput, Problem, Root, walk  # the client decides which key a path gets
+    from dfs_core.client.tree import Walked, needs_entry
+
+    try:
+        Rules.of("/", excluded)
+    except InvalidInput as error:
+        raise SourceError(str(error)) from None
+    files: list[Found] = []
+    folders: list[Found] = []
+    skipped: list[Skipped] = []
+    for path in paths:
+        root = Path(path).absolute()
+        name = key_part(root.name) or "files"
+        how = Walked(
+            folders=True,
+            left_out=lambda path: skipped.append(Skipped(path, "holds data of dfs itself")),
+            excluded=excluded,
+        )
+        for found in walk(Root(str(root), name, root.is_dir()), how):
+            if isinstance(found, Problem):
+                skipped.append(Skipped(found.name, _reason(found.name, str(found.error))))
+                continue
+            if is_folder_key(found.key):
+                if needs_entry(found):
+                    folders.append(Found(found.path, found.key, 0))
+                continue
+            files.append(Found(found.path, found.key, found.facts.st_size))
+            if len(files) > FILES_MAX:
+                raise SourceError(f"more than {FILES_MAX} files: store the folders in it one by one")
+    return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
+
+
+def _reason(path: str, text: str) -> str:
+    """An error's text without the leading path, which is shown beside it."""
+    return text.removeprefix(path).lstrip(": ")
+
+
+def _exists(path: str) -> bool:
+    try:
+        return Path(path).is_absolute() and os.path.lexists(path)
+    except ValueError:  # a character that no path can have
+        return False

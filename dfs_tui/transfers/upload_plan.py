@@ -1,0 +1,232 @@
+"""What a store will do: which files, under which keys, how many bytes, what is left out and why.
+
+`scanning` reads the folders. The keys are computed here, so that the dialog can show the effect of every typed
+letter.
+"""
+
+from __future__ import annotations
+
+import posixpath
+from collections import Counter
+from collections.abc import Container, Sequence
+from enum import StrEnum
+
+import msgspec
+from msgspec.structs import replace
+
+from dfs_core.client import InvalidInput
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.filenames import check_key
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
+from dfs_tui.widgets.path_completion import numbered
+
+AT_ONCE_BYTES = 64 << 20  # a smaller file may be stored without the dialog
+
+
+class Found(msgspec.Struct, frozen=True):
+    """A local file. `name` is the end of its key: the file's name, or its path below a dropped folder."""
+
+    path: str
+    name: str
+    size_bytes: int
+
+
+class Skipped(msgspec.Struct, frozen=True):
+    """Something that will not be stored, and why."""
+
+    path: str
+    why: str
+
+
+ALL = Excluded()  # nothing is left out
+
+
+class Scan(msgspec.Struct, frozen=True):
+    """What was found below the dropped or typed paths.
+
+    `folders`: entries for empty folders and folders with their own permissions, which would be lost otherwise.
+    """
+
+    roots: tuple[str, ...]
+    files: tuple[Found, ...]
+    skipped: tuple[Skipped, ...] = ()
+    folders: tuple[Found, ...] = ()
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(file.size_bytes for file in self.files)
+
+    @property
+    def single(self) -> bool:
+        """Is it a single file? Then its whole key can be chosen."""
+        return len(self.files) == 1 and self.files[0].name == posixpath.basename(self.files[0].name)
+
+
+class ToStore(msgspec.Struct, frozen=True):
+    """A file and its key."""
+
+    path: str
+    key: str
+    size_bytes: int
+
+
+class Conflict(StrEnum):
+    """What to do with keys that exist. With SAME, only files with another content get a new version."""
+
+    SAME = "skip same"
+    VERSION = "new version"
+    RENAME = "rename"
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """What enter will do. `problem` says why it would do nothing.
+
+    `existing` is the number of keys that exist. With `compare`, files whose keys have their content are skipped.
+    """
+
+    files: tuple[ToStore, ...]
+    skipped: tuple[Skipped, ...]
+    size_bytes: int
+    name: str  # the name of the transfer: the key, or the common folder
+    existing: int = 0
+    renamed: tuple[ToStore, ...] = ()  # under their new keys
+    first_existing: str = ""
+    problem: str = ""
+    folders: tuple[ToStore, ...] = ()
+    compare: bool = True
+
+    def only(self, files: Sequence[ToStore]) -> Plan:
+        """The plan for some of its files."""
+        size_bytes = sum(file.size_bytes for file in files)
+        return replace(self, files=tuple(files), skipped=(), size_bytes=size_bytes, name=_name(files))
+
+
+def suggestion(scan: Scan) -> str:
+    """The initial value of "as": the name of a single file, else empty."""
+    return scan.files[0].name if scan.single else ""
+
+
+def plan(
+    scan: Scan,
+    typed: str,
+    existing: Container[str],
+    *,
+    conflict: Conflict = Conflict.SAME,
+    left_out: Container[str] = (),
+) -> Plan:
+    """Keys for all files except the paths that are left out.
+
+    `typed` is the key of a single file, else a folder for all of them. With a slash at the end, it is a folder also for
+    a single file. A leading slash is removed, because keys have none.
+    """
+    wanted = [
+        ToStore(found.path, key_of(found, scan, typed), found.size_bytes)
+        for found in scan.files
+        if found.path not in left_out
+    ]
+    there = [file for file in wanted if file.key in existing]
+    renamed = _renamed(there, existing, {file.key for file in wanted}) if conflict is Conflict.RENAME else {}
+    files = tuple(renamed.get(file.path, file) for file in wanted)
+    problem = next(filter(None, (key_problem(file.key) for file in files)), "")
+    if not files:
+        problem = "all files are left out" if scan.files else "there is nothing to store"
+    return Plan(
+        files=files,
+        skipped=scan.skipped,
+        size_bytes=sum(file.size_bytes for file in files),
+        name=_name(files),
+        existing=len(there),
+        renamed=tuple(renamed.values()),
+        first_existing=there[0].key if there else "",
+        problem=problem or _clash(files),
+        folders=tuple(ToStore(found.path, key_of(found, scan, typed), 0) for found in scan.folders),
+        compare=conflict is Conflict.SAME,
+    )
+
+
+def at_once(scan: Scan, folder: str, existing: Container[str], copies: int, free_bytes: int) -> Plan | None:
+    """The plan for one small file with a new key in `folder` and enough space, which needs no dialog; else None."""
+    made = plan(scan, folder or suggestion(scan), existing)
+    asks = not scan.single or scan.skipped or made.existing or made.problem or scan.size_bytes >= AT_ONCE_BYTES
+    fits = free_bytes < 0 or made.size_bytes * copies <= free_bytes
+    return made if fits and not asks else None
+
+
+def key_of(found: Found, scan: Scan, typed: str) -> str:
+    """The key of a file for this input."""
+    where = typed.strip().lstrip("/")
+    if scan.single and where and not where.endswith("/"):
+        return where
+    folder = where.rstrip("/")
+    return f"{folder}/{found.name}" if folder else found.name
+
+
+def _renamed(there: Sequence[ToStore], existing: Container[str], wanted: set[str]) -> dict[str, ToStore]:
+    """New keys, by path, for files whose keys exist. They neither exist nor are wanted by other files."""
+    given = set(wanted)
+    renamed: dict[str, ToStore] = {}
+    for file in there:
+        key = next(key for key in numbered(file.key) if key not in existing and key not in given)
+        given.add(key)
+        renamed[file.path] = replace(file, key=key)
+    return renamed
+
+
+def key_problem(key: str) -> str:
+    """Why `key` is not valid; else empty."""
+    try:
+        check_key(key)
+    except InvalidInput as error:
+        return str(error)
+    return ""
+
+
+def _clash(files: Sequence[ToStore]) -> str:
+    twice = next((key for key, count in Counter(file.key for file in files).items() if count > 1), "")
+    return f"two files would be stored as {twice}: store them one by one" if twice else ""
+
+
+def _name(files: Sequence[ToStore]) -> str:
+    if len(files) == 1:
+        return files[0].key
+    shared = posixpath.commonpath([file.key for file in files]) if files else ""
+    return f"{shared}/" if shared else f"{len(files)} files"
+
+
+NAME_CELLS = 26
+TIGHT = 0.9  # a larger share of the free space causes a warning
+
+
+def room_lines(made: Plan, copies: int, free_bytes: int, glyphs: Glyphs) -> list[Cell]:
+    """The space for all copies compared with the free space; `free_bytes` is -1 if unknown."""
+    need = made.size_bytes * copies
+    too_much = 0 <= free_bytes < need
+    tight = free_bytes >= 0 and not too_much and need > TIGHT * free_bytes
+    free = f" of {fmt.size(free_bytes)} free" if free_bytes >= 0 else ""
+    files = fmt.plural(len(made.files), "file")
+    counted = f"{files}, {fmt.size(made.size_bytes)} x {fmt.plural(copies, 'copy', 'copies')} = {fmt.size(need)}"
+    warn = ((f"  {glyphs.attention} tight", "warn"),) if tight else ()
+    lines: list[Cell] = [(("size    ", "dim"), (counted, ""), (free, "warn" if tight or too_much else "dim"), *warn)]
+    if too_much:
+        lines.append(cell(f"        {glyphs.attention} this will not fit: free space or add a node", "warn"))
+    return lines
+
+
+def conflict_line(made: Plan, ellipsis: str) -> Cell:
+    """What happens to keys that exist; empty if there are none."""
+    if not made.existing:
+        return ()
+    tone: Tone = "" if made.renamed else "warn"
+    if made.existing > 1:
+        what = "renamed" if made.renamed else "new versions if changed" if made.compare else "new versions"
+        return (("        ", ""), (f"{fmt.count(made.existing)} keys exist: {what}", tone))
+    name = _short(made.first_existing, ellipsis)
+    what = "new version if changed" if made.compare else "gets a new version"
+    if made.renamed:
+        what = f"becomes {_short(made.renamed[0].key, ellipsis)}"
+    return (("        ", ""), (f"1 key exists: {name} ({what})", tone))
+
+
+def _short(key: str, ellipsis: str) -> str:
+    return fmt.clip_middle(fmt.printable(key.rpartition("/")[2]), NAME_CELLS, ellipsis)

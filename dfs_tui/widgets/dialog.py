@@ -1,0 +1,176 @@
+"""The base of all dialogs: a frame in the middle of the screen, closed with escape."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import lru_cache
+from typing import ClassVar, Generic, TypeVar
+
+from rich.segment import Segment
+from rich.style import Style as RichStyle
+from textual import events
+from textual.app import RenderResult
+from textual.binding import Binding, BindingType
+from textual.color import Color
+from textual.containers import Container, Horizontal
+from textual.content import Content
+from textual.css.styles import RulesMap
+from textual.geometry import Region, Size
+from textual.renderables.background_screen import BackgroundScreen
+from textual.screen import ModalScreen, Screen
+from textual.strip import Strip
+from textual.style import Style
+from textual.visual import RenderOptions, Visual
+from textual.widget import Widget
+from textual.widgets import Static
+
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import Cell, Glyphs, Span, cell, wrap_cell
+from dfs_tui.widgets.screen import VisibleCompositor
+from dfs_tui.widgets.text_lines import Lines
+
+
+class DimmedScreen(Visual):
+    """The screen below a dialog, darkened."""
+
+    def __init__(self, below: Screen[object], color: Color) -> None:
+        self._below, self._color = below, color
+
+    def render_strips(self, width: int, height: int | None, style: Style, options: RenderOptions) -> list[Strip]:
+        strips = self._below._compositor.render_strips()[:height]
+        return [
+            Strip([Segment(text, darker(look, self._color)) for text, look, control in strip if not control])
+            for strip in strips
+        ]
+
+    def get_optimal_width(self, rules: RulesMap, container_width: int) -> int:
+        return container_width
+
+    def get_height(self, rules: RulesMap, width: int) -> int:
+        return self._below.size.height
+
+
+@lru_cache(maxsize=1024)
+def darker(look: RichStyle | None, color: Color) -> RichStyle | None:
+    """Darken a style as Textual does; without colours, use the terminal's dim text.
+
+    Textual would mix the colours of every segment each time it paints. A screen has two thousand segments but only a
+    few dozen styles, so each style is computed once.
+    """
+    if not color.a:
+        return (look.clear_meta_and_links() if look is not None else RichStyle()) + RichStyle(dim=True)
+    (segment,) = BackgroundScreen.process_segments([Segment(" ", look)], color)
+    return segment.style
+
+
+Result = TypeVar("Result")
+MARGIN = 6  # cells of frame and padding of a dialog
+LINE_WIDTH = 70  # cells of a line in most dialogs
+_OTHER_LINES = 10  # of the window: around a dialog, its frame, a field, and what is below that
+
+
+class Prose(Lines):
+    """Text that is wrapped to the window. In a low one it scrolls, so that what is below it stays in sight."""
+
+    def __init__(self, id: str, text: Sequence[str | Cell] = ()) -> None:  # noqa: A002 - Textual's own word
+        super().__init__(id)
+        self._text = text
+        self.top = 0  # the first line in sight
+
+    def set_lines(self, lines: Sequence[str | Cell]) -> None:
+        self._text = lines
+        self.refresh(layout=True)
+
+    def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
+        return max(min(len(Dialog.paragraphs(self._text, width)), viewport.height - _OTHER_LINES), 1)
+
+    def render_lines(self, crop: Region) -> list[Strip]:
+        lines, height = Dialog.paragraphs(self._text, self.size.width), self.size.height
+        self.top = max(min(self.top, len(lines) - height), 0)
+        if (left := len(lines) - height - self.top) > 0:
+            lines[self.top + height - 1] = cell(f"down: {fmt.plural(left + 1, 'more line')}", "accent")
+        self.shown = tuple(lines[self.top :])
+        return super().render_lines(crop)
+
+
+class Dialog(ModalScreen[Result], Generic[Result]):
+    """A dialog that escape closes without a result."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("escape", "leave", show=False),
+        Binding("ctrl+r", "app.repaint", show=False),
+        Binding("down", "read(1)", show=False),
+        Binding("up", "read(-1)", show=False),
+    ]
+    heading = ""  # what it asks or shows
+    takes_text: ClassVar[bool] = False  # are all typed letters meant for its field, even before that has the focus?
+    # A dialog looks the same on all screens. With breakpoints, it would be laid out and painted a second time.
+    HORIZONTAL_BREAKPOINTS = []  # noqa: RUF012 - as Textual declares it
+    VERTICAL_BREAKPOINTS = []  # noqa: RUF012
+
+    def __init__(self, glyphs: Glyphs) -> None:
+        super().__init__()
+        self.glyphs = glyphs
+        self._compositor = VisibleCompositor()
+
+    def on_screen_resume(self, event: events.ScreenResume) -> None:
+        """When it is opened, its styles were computed a moment ago."""
+        event.refresh_styles = bool(self.stack_updates)
+
+    def _screen_resized(self, size: Size) -> None:
+        """Lay out again, unless the size is the one used for the last layout."""
+        if self._compositor.size != size:
+            super()._screen_resized(size)
+
+    def render(self) -> RenderResult:  # type: ignore[override] # the toolkit takes it, and says so for widgets
+        """Draw the screen below, darkened."""
+        below = super().render()
+        return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
+
+    def opens_field(self, key: str) -> bool:
+        """If this key opens a text field, open it now, because the next letters belong to it."""
+        return False
+
+    def action_leave(self) -> None:
+        """Close without a result."""
+        self.dismiss(None)
+
+    def action_read(self, by: int) -> None:
+        """Scroll the text, if there is one."""
+        for prose in self.query(Prose):
+            prose.top += by
+            prose.refresh()
+
+    def frame(self, title: str, *children: Widget, danger: bool = False) -> Container:
+        """The frame of the dialog. Its title is never parsed as markup."""
+        container = Container(*children, classes="dialog -danger" if danger else "dialog")
+        self.entitle(container, title)
+        return container
+
+    def entitle(self, frame: Container, title: str) -> None:
+        """Change the title of the frame."""
+        frame.border_title = Content(fmt.clip_middle(fmt.printable(title), 64, self.glyphs.ellipsis))
+
+    def conceal(self) -> None:
+        """Hide secrets, because a picture of the screen is taken."""
+
+    @staticmethod
+    def field(label: str, field: Widget) -> Horizontal:
+        """A label and a field in one line."""
+        return Horizontal(Static(label, classes="label", markup=False), field, classes="field")
+
+    @staticmethod
+    def paragraphs(text: Sequence[str | Cell], width: int) -> list[Cell]:
+        """Wrap texts to lines of at most `width` cells."""
+        cells = (cell(fmt.printable(part)) if isinstance(part, str) else part for part in text)
+        return [line for part in cells for line in wrap_cell(part, width)]
+
+    @staticmethod
+    def buttons(choices: Sequence[tuple[str, str]]) -> Cell:
+        """The last line of a dialog: its keys and what they do."""
+        fits = len("    ".join(f"{key} {label}" for key, label in choices)) <= LINE_WIDTH
+        gap = "    " if fits else "  "
+        spans: list[Span] = []
+        for key, label in choices:
+            spans += [(gap if spans else "", ""), (key, "accent"), (f" {label}", "")]
+        return tuple(spans)

@@ -1,0 +1,312 @@
+"""Filters and sorting of lists: `size>1g age<1d` for keys, columns by name for all other tables."""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Self, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from dfs_core.client.filenames import one_spelling
+from dfs_tui.widgets import format as fmt
+from dfs_tui.widgets.cells import NOTHING, Cell, Column, Row, cell, text_of
+
+if TYPE_CHECKING:
+    from dfs_tui.files.key_table import KeyTable
+
+
+_COMPARISON = re.compile(r"(size|copies|age)(<=|>=|<|>|=)(\d+(?:\.\d+)?)([a-z]*)")
+_ON_NODE = re.compile(r"node:(\S+)")
+OPERATORS: dict[str, Callable[[float, float], bool]] = {
+    "<": operator.lt,
+    ">": operator.gt,
+    "<=": operator.le,
+    ">=": operator.ge,
+    "=": operator.eq,
+}
+_SIZE_UNITS = {"": 1, "b": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
+_SIZE_UNITS |= {f"{unit}ib": value for unit, value in _SIZE_UNITS.items() if len(unit) == 1 and unit != "b"}
+_SECONDS = {
+    "ms": 0.001,
+    "s": 1.0,
+    "m": 60.0,
+    "min": 60.0,
+    "h": 3600.0,
+    "d": 86400.0,
+    "w": 7 * 86400.0,
+    "y": 365 * 86400.0,
+}
+_AGE_UNITS = {"": 86400.0, **_SECONDS}
+_SIZE = re.compile(r"(\d+(?:\.\d+)?)([a-z]*)")
+
+
+def size_of(text: str) -> int | None:
+    """Convert 80M, 1.5g or 4096 to bytes; None: it is not a size."""
+    found = _SIZE.fullmatch(text.strip().casefold().removesuffix("/s"))
+    if found is None or found[2] not in _SIZE_UNITS:
+        return None
+    return int(float(found[1]) * _SIZE_UNITS[found[2]])
+
+
+Test = tuple[str, Callable[[int, float], bool]]  # a column of `KeyTable`; gets its value and the time (s since 1970)
+T = TypeVar("T")
+
+
+class Filter(msgspec.Struct, frozen=True):
+    """A parsed filter for keys. The empty one matches everything."""
+
+    text: str = ""
+    words: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
+    fuzzy: tuple[re.Pattern[str], ...] = ()
+    tests: tuple[Test, ...] = ()
+    nodes: tuple[str, ...] = ()  # nodes that must have a copy; `Keys` looks them up
+
+    def fits(self, said: str) -> bool:
+        """Do the words match a text, regardless of comparisons?"""
+        said = plain(said)
+        return (
+            all(word in said for word in self.words)
+            and not any(word in said for word in self.without)
+            and all(pattern.search(said) for pattern in self.fuzzy)
+        )
+
+    @property
+    def looks_at_values(self) -> bool:
+        """Does the result depend on more than names, so that a change of an entry may hide or show it?"""
+        return bool(self.tests or self.nodes)
+
+    def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
+        """The positions of the entries that match."""
+        found = entries.search(self.words)
+        for column, test in self.tests:
+            values = list(entries.column(column))
+            found = [at for at in found if test(values[at], wall_s)]
+        if self.without or self.fuzzy:
+            names = list(entries)
+            found = [at for at in found if self.fits(names[at])]
+        return found
+
+    def __bool__(self) -> bool:
+        return bool(self.words or self.without or self.fuzzy or self.tests or self.nodes)
+
+
+def parse(text: str) -> Filter:
+    """Parse a filter line for keys. Every text is valid."""
+    nodes = [part.partition(":")[2] for part in text.casefold().split() if _ON_NODE.fullmatch(part)]
+    words, tests = parted(
+        " ".join(part for part in text.split() if not _ON_NODE.fullmatch(part.casefold())), _comparison
+    )
+    return replace(words, text=text.strip(), tests=tests, nodes=tuple(nodes))
+
+
+def parted(text: str, comparison: Callable[[str], T | None]) -> tuple[Filter, tuple[T, ...]]:
+    """Split a line into a filter of words, and the results of `comparison` for all other parts."""
+    words: list[str] = []
+    without: list[str] = []
+    fuzzy: list[re.Pattern[str]] = []
+    tests: list[T] = []
+    for part in plain(text).split():
+        test = comparison(part)
+        if test is not None:
+            tests.append(test)
+        elif part.startswith("!"):
+            if part[1:]:
+                without.append(part[1:])
+        elif part.startswith("~"):
+            if part[1:]:
+                fuzzy.append(re.compile(".*?".join(re.escape(char) for char in part[1:]), re.DOTALL))
+        else:
+            words.append(part)
+    return Filter(text.strip(), tuple(words), tuple(without), tuple(fuzzy)), tuple(tests)
+
+
+def _comparison(part: str) -> Test | None:
+    found = _COMPARISON.fullmatch(part)
+    if found is None:
+        return None
+    what, sign, number, unit = found.groups()
+    compare = OPERATORS[sign]
+    value = float(number)
+    if what == "size" and unit in _SIZE_UNITS:
+        size = value * _SIZE_UNITS[unit]
+        return "size", lambda value, _: compare(value, size)
+    if what == "age" and unit in _AGE_UNITS:
+        age_s = value * _AGE_UNITS[unit]
+        return "stored_ms", lambda value, wall_s: compare(wall_s - value / 1000, age_s)
+    if what == "copies" and not unit:
+        return "copies", lambda copies, _: copies >= 0 and compare(copies, value)
+    return None
+
+
+_NUMBER = re.compile(r"([0-9][0-9,]*(?:\.[0-9]+)?) ?([A-Za-z%]*)(?:/s)?")
+_NUMBERS = re.compile(rf"(?:{_NUMBER.pattern}\s*)+")
+_SIGNS = re.compile(r"^[^\w+-]+")
+_DIGITS = re.compile(r"(\d+)")
+Rank = tuple[int, float, tuple[tuple[int, int, str], ...]]
+
+
+class Ordering(msgspec.Struct, frozen=True):
+    """A column to sort by, and the direction; without a column, the table's own order."""
+
+    column: str = ""
+    reverse: bool = False
+
+    def clicked(self, column: str, *, numbers: bool) -> Ordering:
+        """The order after a click on a heading: sorted, reversed, then the table's own order. Numbers begin with the
+        largest.
+        """
+        if column != self.column:
+            return Ordering(column, numbers)
+        return Ordering(column, not self.reverse) if self.reverse is numbers else Ordering()
+
+    def reversed_order(self) -> Self:
+        """The reversed order."""
+        return replace(self, reverse=not self.reverse) if self.column else self
+
+    def in_this_order(self, ids: Sequence[str], cells: Callable[[str], Row]) -> Sequence[str]:
+        """`ids` in this order. Values are compared as they are shown, numbers in any unit. Empty cells come last in
+        both directions, and equal ones keep their order.
+        """
+        if not self.column:
+            return ids
+        ranks = {name: rank(column_text(cells(name), self.column)) for name in ids}
+        known = [name for name in ids if ranks[name][0] < _UNKNOWN]
+        blank = [name for name in ids if ranks[name][0] == _UNKNOWN]
+        return [*sorted(known, key=ranks.__getitem__, reverse=self.reverse), *blank]
+
+
+_UNKNOWN = 2
+
+
+def column_text(row: Row, column: str) -> str:
+    """The full text of a row in a column, also if the cell is shortened or covered by a sentence."""
+    return text_of(row.get(f"={column}") or row.get(column) or row.get(f">{column}") or NOTHING)
+
+
+def amount(text: str) -> tuple[float, str] | None:
+    """The value of a text that is a number, and its unit: bytes, seconds or none; None: it is not a number."""
+    said = _SIGNS.sub("", text.strip())
+    if not _NUMBERS.fullmatch(said):
+        return None
+    found = _NUMBER.findall(said)
+    worth = [_SECONDS.get(unit) or _SIZE_UNITS.get(unit.casefold()) or 1.0 for _, unit in found]
+    return sum(float(each[0].replace(",", "")) * one for each, one in zip(found, worth, strict=True)), found[0][1]
+
+
+def rank(text: str) -> Rank:
+    """The sort key of a text: numbers, then words (n2 before n10), then empty texts."""
+    said = _SIGNS.sub("", text.strip())
+    if not said or said == "-":
+        return (_UNKNOWN, 0.0, ())
+    number = amount(said)
+    if number is not None:
+        return (0, number[0], ())
+    parts = (part for part in _DIGITS.split(said.casefold()) if part)
+    return (1, 0.0, tuple((0, int(part), "") if part.isdecimal() else (1, 0, part) for part in parts))
+
+
+RowTest = Callable[[Row], bool]
+_NAMED = re.compile(r"(!?)([a-z]+)(:|<=|>=|<|>|=)(.+)")
+_EDGES = re.compile(r"^\W+|\W+$")  # glyphs beside a word
+_TIME = re.compile(r"(\d+(?:\.\d+)?)(ms|s|min|m|h|d|w|y)")
+_ALL = Filter()
+
+
+class RowFilter(msgspec.Struct, frozen=True):
+    """A parsed filter for the rows of a table, applied to the text on screen. The empty one matches every row.
+
+    Words work as in `Filter`: `word`, `!without`, `~fuzzy`. A comparison names a column by its heading or name:
+    `chunks>3000`, `bytes>=1g`, `up<5m` and `node=n3` compare the whole cell, `state:down` searches a word in it.
+    Columns that are hidden on a narrow screen can be used as well.
+    """
+
+    text: str = ""
+    words: Filter = _ALL
+    tests: tuple[RowTest, ...] = ()
+
+    def __bool__(self) -> bool:
+        return bool(self.words or self.tests)
+
+    def passes(self, row: Row) -> bool:
+        columns = dict.fromkeys(name.lstrip(">=") for name in row)
+        return self.words.fits(" ".join(column_text(row, name) for name in columns)) and all(t(row) for t in self.tests)
+
+    def select(self, ids: Sequence[str], cells: Callable[[str], Row]) -> list[str]:
+        """The matching rows, in their order."""
+        return [name for name in ids if self.passes(cells(name))]
+
+
+def parse_rows(text: str, columns: Sequence[Column]) -> RowFilter:
+    """Parse a filter line for a table with these columns. Every text is valid."""
+    names = {_short(column.title): column.name for column in columns} | {column.name: column.name for column in columns}
+    words, tests = parted(text, lambda part: _test(part, names))
+    return RowFilter(text.strip(), words, tests)
+
+
+def example(columns: Sequence[Column]) -> str:
+    """An example for the filter field of such a table."""
+    numbers = [_short(column.title) for column in columns if column.align == "right"]
+    said = "words   !without   ~fzy"
+    said += f"   {_short(columns[0].title)}:word" if columns else ""
+    return said + (f"   {numbers[0]}>10" if numbers else "")
+
+
+def nothing_found(noun: str, text: str) -> list[Cell]:
+    """Shown if no row matches."""
+    return [
+        ((f"No {noun} matches ", ""), (fmt.printable(text), "strong"), (".", "")),
+        (),
+        cell("esc clears the filter", "dim"),
+    ]
+
+
+def _short(title: str) -> str:
+    """The first word of a heading."""
+    return next(iter(re.findall(r"[a-z]+", title.casefold())), "")
+
+
+def _test(part: str, names: dict[str, str]) -> RowTest | None:
+    found = _NAMED.fullmatch(part)
+    if found is None or found[2] not in names:
+        return None
+    column, sign, value = names[found[2]], found[3], found[4]
+    inverted = bool(found[1])
+    if sign == ":":
+        return lambda row: (value not in column_text(row, column).casefold()) is inverted
+    if sign == "=" and _bytes(value) is None and not _TIME.fullmatch(value):
+        return lambda row: (_EDGES.sub("", column_text(row, column).casefold()) != value) is inverted
+    if _bytes(value) is None and not _TIME.fullmatch(value):
+        return None
+    return lambda row: _compares(column_text(row, column), sign, value) is not inverted
+
+
+def _compares(said: str, sign: str, value: str) -> bool:
+    """Compare in the unit of the cell: 5m is five minutes for a duration and 5 MiB for a size."""
+    found = amount(said)
+    if found is None:
+        return False
+    number, unit = found
+    time = _TIME.fullmatch(value)
+    if unit in _SECONDS:
+        bare = _SECONDS[unit] if unit == "ms" else 1.0
+        wanted = float(time[1]) * _SECONDS[time[2]] if time is not None else float(_bytes(value) or 0) * bare
+        return OPERATORS[sign](number, wanted)
+    size = _bytes(value)
+    return size is not None and OPERATORS[sign](number, size)
+
+
+def _bytes(value: str) -> float | None:
+    """A number, or a size in bytes; 0.5 stays a fraction."""
+    try:
+        return float(value)
+    except ValueError:
+        return size_of(value)
+
+
+def plain(text: str) -> str:
+    """`text` for searching: in lower case, with accents as they are typed. macOS may have stored them decomposed."""
+    return one_spelling(text).casefold()

@@ -1,0 +1,51 @@
+"""The base of dialogs with a table."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from textual.app import ComposeResult
+from textual.widget import Widget
+
+from dfs_tui.widgets.cells import Glyphs
+from dfs_tui.widgets.dialog import Dialog, Result
+from dfs_tui.widgets.messages import RowChosen
+from dfs_tui.widgets.table import VirtualTable
+
+
+class ListDialog(Dialog[Result]):
+    """A table, with other widgets above and below it. `kind`: its class in the style sheet."""
+
+    kind: ClassVar[str]
+
+    def __init__(
+        self,
+        title: str,
+        table: VirtualTable,
+        glyphs: Glyphs,
+        *,
+        above: Widget | None = None,
+        below: Widget | None = None,
+        keys: str = "esc closes",
+    ) -> None:
+        """`keys`: what the frame says about keys."""
+        super().__init__(glyphs)
+        self.heading, self.table, self.keys = title, table, keys
+        self._parts = [part for part in (above, table, below) if part is not None]
+
+    def compose(self) -> ComposeResult:
+        self.box = self.frame(self.heading, *self._parts)
+        self.box.border_subtitle = self.keys
+        self.box.add_class(self.kind)
+        yield self.box
+
+    def on_mount(self) -> None:
+        self.table.focus()
+
+    def on_row_chosen(self, message: RowChosen) -> None:
+        message.stop()
+        self.choose(message.row)
+
+    def choose(self, row: str) -> None:
+        """Enter was pressed on this row, or it was clicked twice."""
+        self.dismiss(None)

@@ -1,0 +1,52 @@
+"""A dialog with lines to read: the difference of two versions, a node's log, a log line in full."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import ClassVar, Literal
+
+from textual.binding import Binding, BindingType
+
+from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, cell
+from dfs_tui.widgets.list_dialog import ListDialog
+from dfs_tui.widgets.table import VirtualTable
+
+_COLUMNS = (Column("text", "", 20, flex=1),)
+
+
+class TextDialog(ListDialog[str]):
+    """As large as the screen allows. `again`: what the key `r` does; empty: nothing."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("q,enter", "leave", show=False),
+        Binding("r", "again", show=False),
+    ]
+    kind = "-text"
+
+    def __init__(
+        self,
+        title: str,
+        lines: Sequence[Cell],
+        glyphs: Glyphs,
+        *,
+        start: Literal["top", "end"] = "top",
+        again: str = "",
+    ) -> None:
+        keys = f"{again}, esc closes" if again else "esc closes"
+        super().__init__(title, VirtualTable("text", _COLUMNS), glyphs, keys=keys)
+        self._lines = tuple(lines) or (cell("It is empty.", "dim"),)
+        self._start = start
+        self._again = again
+
+    def on_mount(self) -> None:
+        self.table.set_rows([str(number) for number in range(len(self._lines))], self._cells)
+        if self._start == "end":
+            self.call_after_refresh(self.table.action_edge, 1)
+
+    def _cells(self, row: str) -> Row:
+        return {"text": self._lines[int(row)]}
+
+    def action_again(self) -> None:
+        """Ask the app to update the text."""
+        if self._again:
+            self.dismiss("again")

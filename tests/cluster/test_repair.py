@@ -1,0 +1,209 @@
+"""Clusters that lose a node or copies and repair themselves without a command."""
+
+import asyncio
+from pathlib import Path
+from random import Random
+
+import msgspec
+import pytest
+
+from dfs_core.encoding.commands import SetSetting
+from dfs_core.encoding.peer_messages import Stored
+from dfs_core.errors import ChunkNotFound, NotEnoughCopies
+from dfs_core.limits import CHUNK_BYTES_MIN
+from dfs_core.model.ids import Address
+from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.budget import Windows
+from dfs_core.replication.chunks.deferred_fsync import Unsynced
+from tests.cluster.gc_scenarios import Moments
+from tests.simulation.cluster import SimCluster
+from tests.simulation.scenarios import play
+
+FILES = {f"file {number}": Random(number).randbytes(500_000) for number in range(6)}  # eight chunks each
+
+OUT_MS = 15_000
+
+
+def simulated(tmp_path, work, *, nodes=4, vaults=0):
+    async def main(cluster: SimCluster) -> None:
+        await cluster.pause("snapshot")  # its chunks would be counted
+        first = cluster.nodes[0]
+        change = SetSetting(cluster.random.randbytes(16), "out_ms", OUT_MS)
+        await cluster.ask(first, first.ready.full.consensus.propose(change))
+        for key, content in FILES.items():
+            await cluster.ask(first, first.ready.store(key, content))
+        await work(cluster)
+
+    play(7, tmp_path, main, nodes=nodes, vaults=vaults)
+
+
+def all_are(cluster: SimCluster, state: str) -> bool:
+    """Every running node shows this state for the same report."""
+    seen = [place.ready.health for place in cluster.nodes if place.running]
+    return all(each.state == state for each in seen) and len({each.report.number for each in seen}) == 1
+
+
+def placed_right(cluster: SimCluster) -> bool:
+    """Every chunk is on every node where the layout places it."""
+    running = [place for place in cluster.nodes if place.running]
+    layout = running[0].ready.full.catalog.layout()
+    stores = {place.node_id: place.store.chunks for place in running}
+    chunks = {address for place in cluster.nodes for address in place.store.chunks}
+    return len(layout.storing()) >= 3 and all(
+        node in stores and address in stores[node] for address in chunks for node in holders(address.digest, layout)
+    )
+
+
+def test_lost_copies_are_replaced_and_are_surplus_when_the_node_returns_and_every_node_reports_it(tmp_path):
+    """The vault cannot compare its log with the newest verdict and must not be required to have read it."""
+
+    async def work(cluster: SimCluster) -> None:
+        await cluster.until(
+            lambda: all_are(cluster, "HEALTHY") and cluster.nodes[1].ready.health.report.chunks == 6 * 8,
+            "the cluster is healthy and everything stored is counted",
+            60.0,
+        )
+        report = cluster.nodes[1].ready.health.report
+        assert report.copies_found == [0, 0, 0, report.chunks]
+        lost = cluster.nodes[1]
+        await cluster.kill(lost, silently=True)
+        await cluster.until(lambda: all_are(cluster, "DEGRADED"), "the loss is noticed", 60.0)
+        await cluster.until(lambda: cluster.nodes[0].ready.health.report.under_chunks > 0, "and counted", 30.0)
+        await cluster.until(lambda: all_are(cluster, "HEALTHY") and placed_right(cluster), "copies are replaced", 120.0)
+        for place in cluster.nodes:
+            if place is not lost:
+                report = place.ready.health.report
+                assert (report.under_chunks, report.repair.left, report.chunks) == (0, 0, 6 * 8)
+        await cluster.start(lost)
+        await cluster.until(
+            lambda: sum(len(place.store.chunks) for place in cluster.nodes) == 3 * 6 * 8 and placed_right(cluster),
+            "surplus copies are deleted",
+            60.0,
+        )
+
+    simulated(tmp_path, work, nodes=3, vaults=1)
+
+
+def test_a_second_node_lost_during_repair_costs_no_file_and_both_return(tmp_path):
+    async def work(cluster: SimCluster) -> None:
+        first, _, second, third = cluster.nodes
+        full = first.ready.full
+
+        async def repair_with(bytes_s: int) -> None:
+            change = SetSetting(cluster.random.randbytes(16), "repair_bytes_s", bytes_s)
+            await cluster.ask(first, full.consensus.propose(change))
+
+        await cluster.until(lambda: all_are(cluster, "HEALTHY"), "the cluster is healthy", 60.0)
+        await repair_with(50_000)
+        await cluster.kill(third, silently=True)
+        await cluster.until(
+            lambda: 0 < first.ready.health.report.repair.left < first.ready.health.report.repair.total,
+            "some copies are replaced",
+            120.0,
+        )
+        await cluster.kill(second, silently=True)
+        await repair_with(0)
+        await cluster.until(
+            lambda: first.ready.health.report.copies_found[:2] == [0, 0] and not first.ready.health.report.repair.left,
+            "every chunk has two copies",
+            120.0,
+        )
+        for key, content in FILES.items():
+            assert await cluster.ask(first, first.ready.retrieve(key)) == content
+        for place in (second, third):
+            await cluster.start(place)
+        await cluster.until(lambda: all_are(cluster, "HEALTHY") and placed_right(cluster), "all is as before", 120.0)
+
+    simulated(tmp_path, work)
+
+
+WINDOW_BYTES = 8 * CHUNK_BYTES_MIN
+
+CONTENT = Random(5).randbytes(60 * CHUNK_BYTES_MIN)
+
+
+def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
+    async def work(cluster: SimCluster) -> None:
+        first, _, slow = cluster.nodes
+        slow.store.slow_s = 0.5
+        window = first.ready.full.writer.window
+        peaks = [0]
+
+        async def watch() -> None:
+            while True:
+                peaks.append(window.used)
+                await asyncio.sleep(0.01)
+
+        watching = asyncio.ensure_future(watch())
+        await cluster.ask(first, first.ready.store("large", CONTENT))
+        watching.cancel()
+        assert 0 < max(peaks) <= WINDOW_BYTES + 2 * CHUNK_BYTES_MIN
+        await cluster.until(
+            lambda: (
+                len(slow.store.chunks) == 60
+                and not window.used
+                and not any(each.ready.healing.owed.length() for each in cluster.nodes)
+            ),
+            "the slow node has every chunk, and nothing waits",
+            120.0,
+        )
+        assert await cluster.ask(slow, slow.ready.retrieve("large")) == CONTENT
+
+    play(1, tmp_path, work, windows=Windows(store=WINDOW_BYTES))
+
+
+FILE_CONTENT = Random(3).randbytes(200_000)
+
+
+def store_where_others_are_full_and_lose_the_disk(folder: Path, *, copies: int) -> bytes:
+    """Returns what can be read afterwards. `copies`: for how many the store waits; 0: as usual."""
+
+    async def work(cluster: SimCluster) -> bytes:
+        first, *others = cluster.nodes
+        for place in others:
+            place.store.set_capacity(0)
+        await Moments(cluster).store(first, "key", FILE_CONTENT, min_copies=copies)
+        await cluster.kill(first, silently=True)
+        first.lose_disk()
+        await cluster.start(first)
+        return await cluster.ask(first, first.ready.retrieve("key"))
+
+    return play(1, folder, work)
+
+
+def test_a_store_acknowledged_with_one_copy_is_lost_with_one_disk(tmp_path):
+    with pytest.raises(NotEnoughCopies):
+        store_where_others_are_full_and_lose_the_disk(tmp_path / "as it is", copies=0)
+    with pytest.raises(ChunkNotFound):  # the store was acknowledged, and every node reports its chunks as missing
+        store_where_others_are_full_and_lose_the_disk(tmp_path / "otherwise", copies=1)
+
+
+def store_with_slow_disks_and_lose_the_power_and_one_disk(folder: Path) -> bytes:
+    """Returns what can be read afterwards. The other two nodes take 30 s to sync a chunk."""
+
+    async def work(cluster: SimCluster) -> bytes:
+        first, *others = cluster.nodes
+        for place in others:
+            place.store.slow_s = 30
+        await cluster.ask(first, first.ready.store("key", FILE_CONTENT))
+        for place in cluster.nodes:
+            await cluster.kill(place, silently=True)
+            place.store.slow_s = 0
+        first.lose_disk()
+        for place in cluster.nodes:
+            await cluster.start(place)
+        return await cluster.ask(first, first.ready.retrieve("key"))
+
+    return play(1, folder, work, windows=Windows(hurried=0))
+
+
+def test_a_store_that_counts_unsynced_copies_is_lost_with_the_power_and_one_disk(tmp_path, monkeypatch):
+    assert store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "as it is") == FILE_CONTENT
+    take = Unsynced.take
+
+    async def counted_at_once(unsynced: Unsynced, address: Address, data: memoryview) -> Stored:
+        return msgspec.structs.replace(await take(unsynced, address, data), durable=True)
+
+    monkeypatch.setattr(Unsynced, "take", counted_at_once)
+    with pytest.raises(ChunkNotFound):
+        store_with_slow_disks_and_lose_the_power_and_one_disk(tmp_path / "otherwise")

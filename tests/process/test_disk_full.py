@@ -1,0 +1,55 @@
+"""A node whose disk is full goes on. The nodes run in the process of the test, on real file systems."""
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+
+from dfs_core.client import Client
+from dfs_core.limits import GIB, MIB
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import join
+from tests.support.chunks_on_disk import chunks_on_disk
+
+from .helpers import addresses_of, content, eventually
+from .test_space import mount, run
+
+__all__ = ("mount",)
+
+
+async def test_a_node_with_a_full_disk_still_deletes_and_stores_again_with_free_space(mount, tmp_path):
+    disk, old, new = mount(150), content("old", 4 * MIB), content("new", 4 * MIB)
+    async with AsyncExitStack() as running:
+        await asyncio.to_thread(init, tmp_path / "1", listen="127.0.0.1:0", capacity=GIB, chunk_bytes=1 << 16)
+        first = await run(running, tmp_path / "1")
+        for folder in (tmp_path / "2", tmp_path / "3", disk / "node"):
+            await asyncio.to_thread(join, await first.invite("full", 60.0), folder, listen="127.0.0.1:0")
+            last = await run(running, folder)
+        client, full = [
+            await running.enter_async_context(Client.connect(str(node.ready_line["control"]))) for node in (first, last)
+        ]
+
+        async def held() -> set[str]:
+            """Which chunks of this test are on the small disk."""
+            return chunks & chunks_on_disk(disk / "node").keys()
+
+        await client.change_setting("grace_ms", 0)
+        await client.store("old", old)
+        chunks = set(await addresses_of(client, "old"))
+        await eventually(client.health, lambda health: health.state == "HEALTHY")
+        assert await held()
+
+        with suppress(OSError), (disk / "ballast").open("wb", buffering=0) as file:
+            while file.write(bytes(MIB)):
+                pass
+        await eventually(full.status, lambda status: not status.free and status.reasons)
+        await client.store("new", new)
+        await full.store("through the full node", b"x" * 200_000)
+        assert await full.retrieve("new") == new
+        await full.remove(["old"], purge=True)
+        await full.collect()
+        await eventually(held, lambda found: not found)
+
+        (disk / "ballast").unlink()
+        chunks = set(await addresses_of(client, "new"))
+        await eventually(held)
+        await eventually(client.health, lambda health: health.state == "HEALTHY")
+        assert await full.retrieve("new") == new

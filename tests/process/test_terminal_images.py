@@ -1,0 +1,247 @@
+"""Pictures in terminals that can draw them: where they are on screen, and that nothing of them is left behind."""
+
+import re
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pyte
+import pytest
+from pyte.graphics import FG_BG_256
+
+from tests.support.terminal import COLUMNS, ROWS, Terminal
+
+WIDE, HIGH = 8, 17  # pixels of a cell
+PLACEHOLDER = "\U0010eeee"
+PROGRAM = """
+import io, sys
+from types import SimpleNamespace
+from PIL import Image
+from dfs_tui.__main__ import main
+from dfs_tui.cluster import connect
+from tests.tui.generated.cluster import GeneratedCluster
+from tests.tui.generated.source import GeneratedClient, GeneratedSource
+
+file = io.BytesIO()
+Image.linear_gradient("L").resize((900, 600)).convert("RGB").save(file, "PNG")
+
+async def retrieve(self, key, *, version=0, start=0, end=-1):
+    return file.getvalue().ljust(end, b"\\0")[start:end]
+
+GeneratedClient.retrieve = retrieve
+# A transfer of somebody else would take a line from the picture.
+connect.demo = lambda clock: GeneratedSource(GeneratedCluster(wall_s=clock.wall(), busy=False), clock)
+sys.exit(main(["--demo"]))
+"""
+# Where a command of a graphics protocol begins, and how it ends.
+COMMANDS = {b"\x1b_G": b"\x1b\\", b"\x1b]1337;": b"\x07", b"\x1bP": b"\x1b\\"}
+NAMES = {"kitty": "kitty(0.35.2)", "iterm2": "iTerm2 3.5.4", "sixel": "XTerm(390)", "none": "VTE(7600)"}
+
+
+class DrawingScreen(pyte.Screen):
+    """Knows which cells show a part of a picture. Text that is written there erases it."""
+
+    def __init__(self, columns: int, lines: int) -> None:
+        self.drawn: set[tuple[int, int]] = set()
+        super().__init__(columns, lines)
+
+    def draw(self, data: str) -> None:
+        for char in data:
+            super().draw(char)
+            self.drawn.discard((self.cursor.x - 1, self.cursor.y))
+
+    def draw_picture(self, width: int, height: int) -> None:
+        x, y = self.cursor.x, self.cursor.y
+        self.drawn |= {(x + column, y + row) for column in range(width) for row in range(height)}
+        self.cursor.y += height  # wherever it goes, the program must not rely on it
+        self.cursor.x = 0
+
+    def set_mode(self, *modes: int, **options: bool) -> None:
+        self._switch(modes)
+        super().set_mode(*modes, **options)
+
+    def reset_mode(self, *modes: int, **options: bool) -> None:
+        self._switch(modes)
+        super().reset_mode(*modes, **options)
+
+    def _switch(self, modes: tuple[int, ...]) -> None:
+        if 1049 in modes:  # the other screen
+            self.reset()
+            self.drawn.clear()
+
+
+class DrawingTerminal(Terminal):
+    """Answers as a terminal does that has one of the protocols, and draws pictures."""
+
+    def __init__(self, protocol: str, home: Path) -> None:
+        self.protocol = protocol
+        self.images: dict[int, tuple[int, int]] = {}  # of kitty: columns and rows by number
+        self._unread = b""
+        environment = {"DFS_HOME": str(home), "PS1": "READY> ", "TMUX": ""}
+        super().__init__(["--norc", "--noprofile", "-i"], environment, program="/bin/bash")
+        self.screen = DrawingScreen(COLUMNS, ROWS)
+        self._stream = pyte.ByteStream(self.screen)
+
+    def feed(self, data: bytes) -> None:
+        """Take the commands of the protocols out, and answer questions."""
+        data = self._unread + data
+        self._unread = b""
+        while data:
+            found = [(data.find(begin), begin) for begin in COMMANDS if begin in data]
+            at, begin = min(found, default=(len(data), b""))
+            self._text(data[:at])
+            data = data[at:]
+            if not begin:
+                return
+            end = data.find(COMMANDS[begin], len(begin))
+            if end < 0:
+                self._unread = data
+                return
+            self._command(data[len(begin) : end].decode())
+            data = data[end + len(COMMANDS[begin]) :]
+
+    def _text(self, data: bytes) -> None:
+        self._stream.feed(data.replace(b"\x1b[>q", b"").replace(b"\x1b[16t", b""))
+        if b"\x1b[>q" in data:
+            self.child.send(f"\x1bP>|{NAMES[self.protocol]}\x1b\\")
+        if b"\x1b[16t" in data:
+            self.child.send(f"\x1b[6;{HIGH};{WIDE}t")
+        if b"\x1b[c" in data:
+            self.child.send(f"\x1b[?64;1{';4' * (self.protocol == 'sixel')};22c")
+
+    def _command(self, text: str) -> None:
+        if self.protocol == "kitty":
+            values = dict(part.split("=") for part in text.partition(";")[0].split(","))
+            if values.get("a") == "T":
+                self.images[int(values["i"])] = int(values["c"]), int(values["r"])
+            elif values.get("a") == "d":
+                self.images.pop(int(values["i"]), None)
+        elif self.protocol == "iterm2":
+            size = re.search(r"width=(\d+);height=(\d+)", text)
+            assert size is not None
+            self.screen.draw_picture(*map(int, size.groups()))
+        else:
+            size = re.search(r'"1;1;(\d+);(\d+)', text)
+            assert size is not None
+            width, height = map(int, size.groups())
+            self.screen.draw_picture(-(-width // WIDE), -(-height // HIGH))
+
+    @property
+    def pictured(self) -> set[tuple[int, int]]:
+        if self.protocol != "kitty":
+            return self.screen.drawn
+        colours = {FG_BG_256[number & 255] for number in self.images}
+        cells = ((x, y, self.screen.buffer[y][x]) for x in range(self.screen.columns) for y in range(self.screen.lines))
+        return {(x, y) for x, y, cell in cells if cell.data[0] == PLACEHOLDER and cell.fg in colours}
+
+    def resize(self, columns: int, rows: int) -> None:
+        """What is on screen stays there until the program writes over it."""
+        self.screen.resize(rows, columns)
+        self.screen.drawn = {(x, y) for x, y in self.screen.drawn if x < columns and y < rows}
+        self.child.setwinsize(rows, columns)
+
+    def lose_all(self) -> None:
+        """Another terminal is attached, which got nothing yet."""
+        self.screen.erase_in_display(2)
+        self.screen.drawn.clear()
+        self.images.clear()
+
+    def shows_picture(self, columns: int, rows: int) -> bool:
+        """Is there one whole picture, at least this large, with no text in it?"""
+        cells = self.pictured
+        if not cells:
+            return False
+        (left, right), (top, bottom) = ((min(side), max(side)) for side in zip(*cells, strict=True))
+        whole = len(cells) == (right - left + 1) * (bottom - top + 1)
+        return whole and right - left >= columns and bottom - top >= rows and self.is_clean()
+
+    def is_clean(self) -> bool:
+        """Does no picture cover a text, and no text look like a part of a picture?"""
+        cells = self.pictured
+        if self.protocol == "kitty":
+            every = [(x, y) for x in range(self.screen.columns) for y in range(self.screen.lines)]
+            return cells == {(x, y) for x, y in every if self.screen.buffer[y][x].data[0] == PLACEHOLDER}
+        return all(self.screen.buffer[y][x].data == " " for x, y in cells)
+
+
+@pytest.fixture
+def home(tmp_path: Path) -> Iterator[Path]:
+    (tmp_path / "dashboard.toml").write_text('view = "keys"')
+    (tmp_path / "program.py").write_text(PROGRAM)
+    return tmp_path
+
+
+@pytest.fixture
+def opened(home: Path) -> Iterator[Callable[[str], DrawingTerminal]]:
+    """`opened(protocol)`: a terminal with the dashboard in it, which ends with the test."""
+    with ExitStack() as ending:
+
+        def start(protocol: str) -> DrawingTerminal:
+            terminal = DrawingTerminal(protocol, home)
+            ending.callback(terminal.child.close, force=True)
+            terminal.sees("READY>")
+            # As `make run` does: the shell has the terminal only when both processes have stopped.
+            terminal.child.send(f"/bin/sh -c '{sys.executable} {home / 'program.py'}; true'\r")
+            terminal.sees("HEALTHY")
+            return terminal
+
+        yield start
+
+
+@pytest.mark.parametrize(("terminal_is", "setting"), [("none", "auto"), ("kitty", "blocks")])
+def test_a_terminal_without_pictures_gets_half_blocks(terminal_is, setting, home, opened):
+    with (home / "dashboard.toml").open("a") as settings:
+        settings.write(f'\npictures = "{setting}"')
+    terminal = opened(terminal_is)
+    assert b"\x1b[>q" not in terminal.raw, "it is asked when there is a picture to show"
+    terminal.press("e")
+    terminal.sees("▀" * 20)
+    assert (b"\x1b[>q" in terminal.raw) == (setting == "auto")
+    assert not any(command in terminal.raw for command in COMMANDS)
+
+
+@pytest.mark.parametrize("protocol", ["kitty", "iterm2", "sixel"])
+def test_a_picture_is_drawn_and_leaves_nothing_behind(protocol, opened):
+    terminal = opened(protocol)
+    terminal.press("e")
+    terminal.until(lambda: terminal.shows_picture(20, 6), "the picture beside the keys")
+    beside = set(terminal.pictured)
+    terminal.press("\x04")
+    terminal.sees("Delete this key?")
+    terminal.until(lambda: terminal.pictured < beside and terminal.is_clean(), "a question over the picture")
+    terminal.press("\x1b")
+    terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture after the question")
+    terminal.press("i")
+    terminal.until(lambda: terminal.shows_picture(60, 25), "the picture on the whole screen")
+    large = set(terminal.pictured)
+    terminal.lose_all()
+    terminal.press("\x12")
+    terminal.until(lambda: terminal.pictured == large and terminal.is_clean(), "the large picture in another terminal")
+    terminal.press("\x1b")
+    terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the small picture again")
+    terminal.press("1")
+    terminal.sees("[1 Cluster]")
+    terminal.until(lambda: not terminal.pictured and terminal.is_clean(), "a view without a picture")
+    terminal.press("4")
+    terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture again")
+
+    terminal.resize(COLUMNS - 8, ROWS - 8)
+    terminal.until(lambda: terminal.pictured != beside and terminal.shows_picture(15, 4), "the picture in less space")
+    terminal.resize(COLUMNS, ROWS)
+    terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture as before")
+
+    terminal.lose_all()
+    terminal.press("\x12")
+    terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture in another terminal")
+    terminal.sees("HEALTHY")
+
+    terminal.child.send("\x1a")
+    terminal.sees("Stopped")
+    assert not terminal.pictured and not terminal.images
+    terminal.child.send("fg\r")
+    terminal.until(lambda: terminal.pictured == beside and terminal.is_clean(), "the picture after fg")
+    terminal.sees("? Help")
+    terminal.press("q")
+    terminal.sees("READY>")
+    assert not terminal.pictured and not terminal.images

@@ -1,0 +1,42 @@
+"""Programs that read the output of `--json` find every field that the released program printed."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from .json_output import made
+
+RELEASED: dict[str, Any] = json.loads(Path(__file__).with_name("printed.json").read_text())
+
+
+def test_every_field_is_printed():
+    today = made()
+    wrong = [f"{line}{what}" for line, shape in RELEASED.items() for what in missing(shape, today.get(line, [{}]))]
+    assert not wrong, "\n".join(wrong)
+
+
+def test_every_verb_that_has_json_was_run():
+    elsewhere = {"local add", "service status"}  # tests/process
+    elsewhere |= {"recovery drill", "recovery files", "recovery force-quorum", "recovery restore"}  # the same
+    elsewhere |= {"held", "lost", "queue"}  # tests/unit/cli; they print nothing where nothing went wrong
+    elsewhere |= {"folder add", "folder list"}  # test_data.py; both print the same fields
+    verbs = json.loads(Path(__file__).with_name("names.json").read_text())["dfs-core"]["verbs"]
+    with_json = {verb for verb, options in verbs.items() if {"names": ["--json"], "type": "boolean"} in options}
+    assert {verb for verb in with_json if not any(f"{line} ".startswith(f"{verb} ") for line in RELEASED)} == elsewhere
+
+
+def missing(released: Any, today: Any, place: str = "") -> Iterator[str]:
+    """What of the released shape is not in today's; an empty list or nothing says nothing about what would be there."""
+    if released in ("none", {}) or today == "none":
+        return
+    if isinstance(released, list) and isinstance(today, list):
+        yield from missing(released[0], today[0], f"{place}[]") if today != [{}] else ()
+    elif isinstance(released, dict) and isinstance(today, dict):
+        for name, shape in released.items():
+            if name in today:
+                yield from missing(shape, today[name], f"{place}.{name}")
+            else:
+                yield f"{place}.{name} is gone"
+    elif released != today:
+        yield f"{place} was {released}, is {today}"

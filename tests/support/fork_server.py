@@ -1,0 +1,242 @@
+"""`dfs-core` in processes that are forked from one which has imported it: they start in a fifth of the processor time.
+
+A forked process is a real one, with memory, files and signals of its own. It differs from `python -m dfs_core` only in
+when modules are imported and in the command line that the system shows. The program started as usual is tested in
+tests/unit/cli and, as it was installed, in tests/process/test_readme.py; nodes that a dashboard starts, in
+tests/process/test_terminal_dashboard.py.
+
+    with forked():
+        subprocess.run([sys.executable, "-m", "dfs_core", "ls"], env=…)
+
+Nodes that a forked `dfs-core local` starts are forked, too. With another source first in PYTHONPATH, such as that of a
+released version, the program is forked from a process that has imported that one. Everything else that is started in
+the block, and everything on other systems than Linux, is started as usual.
+"""
+
+import atexit
+import contextlib
+import ctypes
+import gc
+import inspect
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextvars import ContextVar
+from importlib import import_module
+from pathlib import Path
+from runpy import run_module
+from typing import Any
+from unittest import mock
+
+import msgspec
+
+import dfs_core
+from dfs_core.local import process
+
+ROOT = Path(__file__).parents[2]
+MODULES = ("dfs_core", "tests.thrash.skewed", "tests.released.client_workload")  # run with `python -m`
+_READ_AT_START = ("PYTHONHASHSEED", "PYTHONUTF8", "PYTHONIOENCODING", "LANG", "LC_ALL", "LC_CTYPE")  # by Python
+_REQUEST_BYTES_MAX = 1 << 17
+_SUBREAPER = 36  # PR_SET_CHILD_SUBREAPER
+
+_wanted: ContextVar[bool] = ContextVar("forked", default=False)
+_lock = threading.Lock()
+_servers: dict[str, socket.socket] = {}  # by the folder of the source
+_execute = subprocess.Popen._execute_child
+_parameters = inspect.signature(_execute)
+
+
+@contextlib.contextmanager
+def forked() -> Iterator[None]:
+    """Inside, `subprocess` and asyncio fork the program instead of starting it."""
+    subprocess.Popen._execute_child = _execute_child
+    before = _wanted.set(sys.platform == "linux")
+    try:
+        yield
+    finally:
+        _wanted.reset(before)
+
+
+@contextlib.contextmanager
+def forked_clusters() -> Iterator[None]:
+    """Inside, every `LocalCluster` of this process forks its nodes."""
+    spawn, run = process.spawn, process.run
+
+    def forked_spawn(*arguments: Any) -> subprocess.Popen[bytes]:
+        with forked():
+            return spawn(*arguments)
+
+    async def forked_run(*arguments: Any, **named: Any) -> bytes:
+        with forked():
+            return await run(*arguments, **named)
+
+    with mock.patch.multiple(process, spawn=forked_spawn, run=forked_run):
+        yield
+
+
+def _execute_child(popen: subprocess.Popen[bytes], *arguments: Any) -> None:
+    """As the method of `Popen` that it replaces."""
+    asked = _parameters.bind(popen, *arguments).arguments
+    command, environment = list(asked["args"]), asked["env"]
+    if not _wanted.get() or not _is_ours(command) or not _starts_alike(environment):
+        _execute(popen, *arguments)
+        return
+    pipes = [asked[name] for name in ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")]
+    streams = [own if given == -1 else given for own, given in enumerate((pipes[0], pipes[3], pipes[5]))]
+    request = {
+        "module": command[2],
+        "arguments": [os.fspath(word) for word in command[3:]],
+        "environment": environment,
+        "folder": os.fspath(asked["cwd"] or Path.cwd()),
+        "session": asked["start_new_session"],
+    }
+    popen.pid = _fork(_source(environment), json.dumps(request).encode(), streams)
+    popen._child_created = True
+    popen._close_pipe_fds(*pipes)
+
+
+def _is_ours(command: list[str]) -> bool:
+    return command[:2] == [sys.executable, "-m"] and command[2] in MODULES
+
+
+def _source(environment: dict[str, str] | None) -> str:
+    """The folder in which Python would find the program; empty if PYTHONPATH does not tell."""
+    first = (environment or {}).get("PYTHONPATH", "").split(os.pathsep)[0]
+    return first if Path(first, "dfs_core").is_dir() else ""
+
+
+def _starts_alike(environment: dict[str, str] | None) -> bool:
+    """Whether Python would find the same modules and encodings with this environment."""
+    if environment is None or not _source(environment):
+        return False
+    return all(environment.get(name) == os.environ.get(name) for name in _READ_AT_START)
+
+
+def _fork(source: str, request: bytes, streams: list[int]) -> int:
+    """The id of a new process, a child of this one."""
+    with _lock:
+        if source not in _servers:
+            _servers[source] = _start_server(source)
+        server = _servers[source]
+        # The process that forks it ends at once, and this one adopts the orphan.
+        ctypes.CDLL(None).prctl(_SUBREAPER, 1, 0, 0, 0)
+        try:
+            socket.send_fds(server, [request], streams)
+            return int(server.recv(20))
+        finally:
+            ctypes.CDLL(None).prctl(_SUBREAPER, 0, 0, 0, 0)
+
+
+def _start_server(source: str) -> socket.socket:
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    kept = {name: value for name, value in os.environ.items() if not name.startswith("DFS_")}
+    with theirs:
+        server = subprocess.Popen(
+            [sys.executable, "-m", __name__, str(theirs.fileno())],
+            cwd=source,  # which Python looks in first
+            env={**kept, "PYTHONPATH": os.pathsep.join((source, str(ROOT)))},
+            pass_fds=[theirs.fileno()],
+            stdin=subprocess.DEVNULL,
+        )
+
+    def end() -> None:
+        ours.close()  # it ends then
+        server.wait()
+
+    atexit.register(end)
+    return ours
+
+
+# -- in the other process
+
+
+def _serve(control: socket.socket) -> tuple[dict[str, Any], list[int]] | None:
+    """Fork processes until the other side closes the socket. Returns the request in each new process, else None."""
+    while True:
+        request, streams, _, _ = socket.recv_fds(control, _REQUEST_BYTES_MAX, 3)
+        if not request:
+            return None
+        reading, writing = os.pipe()
+        between = os.fork()
+        if not between:
+            pid = os.fork()
+            if not pid:
+                return json.loads(request), streams
+            os.write(writing, str(pid).encode())
+            os._exit(0)
+        os.waitpid(between, 0)
+        control.send(os.read(reading, 20))
+        for descriptor in (reading, writing, *streams):
+            os.close(descriptor)
+
+
+def _prepare() -> None:
+    """Do once what every process of the program would do at its start: import modules, and build message classes."""
+    from dfs_core.cli.main import VERBS
+
+    # Released versions run this too, so it uses the path that `init` has had in all of them.
+    modules = ["server.process", "server.founding", *(f"cli.{verb.module}" for verb in VERBS.values())]
+    for module in ("uvloop", "psutil", "difflib", "encodings.idna", *(f"dfs_core.{name}" for name in modules)):
+        import_module(module)
+    if Path(dfs_core.__file__).parents[1] != ROOT:
+        return  # version 0.1.0 builds its message classes when they are imported
+    from dfs_core.encoding.codec import CODECS
+    from dfs_core.encoding.messages import BY_TAG
+    from dfs_core.errors import RemoteProtocolError
+
+    for tag, kind in BY_TAG.items():
+        with contextlib.suppress(RemoteProtocolError):  # most messages have fields
+            CODECS["compact"].decode(msgspec.msgpack.encode([tag]))
+        with contextlib.suppress(msgspec.ValidationError):  # msgspec describes a class when it first converts to it
+            msgspec.convert(object(), kind, from_attributes=True)
+
+
+def _fork_next() -> socket.socket | None:
+    """Have a copy of this process fork the nodes that this one will start. The copy gets what it has to serve."""
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    if not os.fork():
+        ours.close()
+        with Path(os.devnull).open("r+b") as nowhere:  # whoever reads this one's output does not wait for the copy
+            for number in range(3):
+                os.dup2(nowhere.fileno(), number)
+        return theirs
+    theirs.close()
+    _servers[str(ROOT)] = ours
+    return None
+
+
+def main() -> None:
+    """Prepare the program, then serve; in each forked process, be the program."""
+    _prepare()
+    gc.collect()
+    gc.freeze()
+    control: socket.socket | None = socket.socket(fileno=int(sys.argv[1]))
+    while control is not None:
+        job = _serve(control)
+        control.close()
+        if job is None:
+            os._exit(0)  # there is nothing to tidy up, and Python would take a while
+        request, streams = job
+        for number, stream in enumerate(streams):
+            os.dup2(stream, number)
+        os.closerange(3, 256)
+        starts_nodes = request["arguments"][:1] == ["local"] and Path(dfs_core.__file__).parents[1] == ROOT
+        control = _fork_next() if starts_nodes else None
+    if request["session"]:
+        os.setsid()
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    os.chdir(request["folder"])
+    os.environ.clear()
+    os.environ.update(request["environment"])
+    sys.argv[1:] = request["arguments"]
+    with forked_clusters() if starts_nodes else contextlib.nullcontext():
+        run_module(request["module"], run_name="__main__")
+
+
+if __name__ == "__main__":
+    main()

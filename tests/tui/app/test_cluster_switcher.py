@@ -1,0 +1,316 @@
+"""Going to another cluster, reconnecting, and leaving."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from unittest import mock
+
+import pytest
+
+from dfs_tui.cluster.connect import LazySource, attached
+from dfs_tui.cluster.events import LinkLost
+from dfs_tui.cluster.read_only_source import ReadOnlySource
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.state import Connection
+from tests.tui.app_driver import dashboard, screen_lines
+from tests.tui.generated.source import GeneratedClient
+from tests.tui.worlds import HandClock
+
+
+async def test_w_switches_to_the_other_cluster(drive):
+    drive.offer()
+    known = drive.app.clusters.known
+    known["second"] = second = mock.Mock(side_effect=known["second"])
+    assert "nodes 5/5" in drive.text
+    await drive.press("w")
+    assert "1 of 2 healthy" in drive.text
+    assert not second.called, "a source is made when it is chosen"
+    await drive.press("enter")
+    await drive.sees("nodes 2/2")
+    await drive.press("4")
+    await drive.sees("3 keys")
+
+
+async def test_the_dashboard_leaves_when_the_transfers_are_done(tmp_path, drive):
+    await begin(drive, tmp_path)
+    await drive.press("q")
+    assert "f Finish, then quit" in drive.text
+    await drive.press("f")
+    assert "Leaving when the transfers are done" in drive.message
+    await left(drive)
+    assert "big.raw" in drive.cluster.keys
+
+
+async def begin(drive, folder, *, held=False):
+    """A transfer that takes a while. `held`: the picture does not show it."""
+    with (folder / "big.raw").open("wb") as file:
+        file.truncate(90_000_000)
+    await drive.paste(str(folder / "big.raw"))
+    await drive.sees("1 file")
+    if held:
+        drive.app.bridge.freeze()
+    await drive.press("enter")
+    await drive.until(lambda: bool(drive.cluster.transfers))
+
+
+async def test_a_change_of_keys_is_not_cut_off_without_a_word(monkeypatch):
+    go_on = asyncio.Event()
+
+    async def slow(client, keys):
+        await go_on.wait()
+        raise SourceError("no majority")
+
+    monkeypatch.setattr(GeneratedClient, "remove", slow)
+    async with dashboard() as drive:
+        drive.offer()
+        await drive.press("4", "ctrl+d", "d")
+        await drive.until(lambda: bool(drive.app.bridge.steps.changing))
+        await drive.press("w", "enter")
+        assert "still runs; z undoes it afterwards. Wait for it" in drive.message
+        assert "nodes 5/5" in drive.text
+        await drive.press("q")
+        assert "A change of keys still runs." in drive.text
+        await drive.press("escape")
+        go_on.set()
+        await drive.until(lambda: not drive.app.bridge.steps.changing)
+        await drive.press("w", "enter")
+        await drive.sees("nodes 2/2")
+
+
+async def test_attach_switches_to_a_cluster_once_it_answers_and_w_returns(tmp_path, world):
+    async with dashboard() as drive:
+        drive.offer()
+        await drive.app.clusters.attach(str(tmp_path))
+        assert "Not attached: no node runs with its data in" in drive.message
+        assert "nodes 5/5" in drive.text
+        (tmp_path / "control.sock").symlink_to(world.control)
+        await drive.app.clusters.attach(str(tmp_path))
+        await drive.until(lambda: drive.app.clusters.shown == str(tmp_path))
+        await drive.sees("nodes 1/1")
+        await drive.press("w", "enter")
+        await drive.sees("nodes 5/5")
+
+
+async def test_attach_keeps_read_only_mode_and_completes_known_clusters(drive):
+    drive.offer()
+    await drive.press("colon")
+    await drive.type("attach ")
+    await drive.sees("attach 127.0.0.1:7000")
+    assert "attach second" in drive.text
+    assert "attach first" not in drive.text, "one exists"
+    await drive.clear()
+    drive.app.read_only = True
+    await drive.enter("attach demo")
+    await drive.until(lambda: drive.app.clusters.shown == "demo")
+    assert isinstance(drive.app.bridge.source, ReadOnlySource)
+
+
+async def test_quitting_asks_about_nodes_started_in_other_clusters(drive):
+    first = drive.app.bridge.source
+    drive.offer()
+    first.started_here, first.close = ("n1", "n2"), mock.AsyncMock()
+    await drive.press("w", "enter")
+    await drive.until(lambda: first.close.await_args == mock.call(stop_nodes=False))
+    await drive.press("q")
+    assert "n1 of another cluster" in drive.text
+    await drive.press("s")
+    await drive.until(lambda: first.close.await_args == mock.call(stop_nodes=True))
+
+
+async def test_all_clusters_are_listed_and_one_that_does_not_answer_blocks_nothing(tmp_path, world):
+    (tmp_path / "control.sock").symlink_to(world.control)
+    async with dashboard(size=(140, 36)) as drive:
+        drive.offer()
+        drive.app.clusters.known |= {"nas": drive.app.clusters.known["second"], "gone": lambda: None}
+        drive.app.clusters.places = {"nas": str(tmp_path), "gone": str(tmp_path / "gone"), "second": "demo"}
+        await drive.press("w")
+        await drive.sees("there is nothing at")
+        await drive.until(lambda: any("nas" in line and "HEALTHY" in line for line in drive.text.splitlines()))
+        assert any("first  shown" in line and "5/5" in line for line in drive.text.splitlines())
+        drive.app.clusters.places["first"] = str(tmp_path / "first")
+        await drive.app.clusters.reach("second")
+        await drive.until(lambda: any("first" in line and "no answer" in line for line in drive.text.splitlines()))
+        await drive.press("1")
+        assert not [worker for worker in drive.app.workers if worker.group == "looks" and worker.is_running]
+
+
+async def test_read_only_mode_disables_all_changes(tmp_path, drive):
+    (tmp_path / "a.raw").write_bytes(b"x")
+    drive.app.read_only = True
+    for key in ("s", "K", "a", "S", "ctrl+t"):
+        await drive.press(key)
+        assert "--read-only" in drive.message, key
+        assert len(drive.app.screen_stack) == 1
+    await drive.paste(str(tmp_path / "a.raw"))
+    await drive.sees("opened with --read-only")
+    assert len(drive.app.screen_stack) == 1
+    drive.app.preferences.change(drop="instant")
+    await drive.paste(str(tmp_path / "a.raw"))
+    await drive.pass_time(1.0)
+    assert not drive.app.bridge.transfers
+    await drive.press("4", "ctrl+d")
+    assert "--read-only" in drive.message
+    await drive.press("r")
+    assert "Retrieve" in drive.text
+
+
+@asynccontextmanager
+async def looking(place):
+    """A dashboard of whoever is behind this socket."""
+    clock = HandClock()
+    source = attached(clock, control=str(place))
+    async with dashboard(source=source, clock=clock) as drive:
+        drive.app.clusters.known = {str(place): lambda: attached(clock, control=str(place))}
+        yield drive
+
+
+def hints(drive):
+    return screen_lines(drive.app)[-1].strip()
+
+
+async def lost(drive):
+    await drive.until(lambda: drive.app.bridge.view.connection is Connection.LOST)
+    await drive.look()
+
+
+async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_first(tmp_path):
+    async with looking(tmp_path / "s") as drive:
+        await lost(drive)
+        await drive.press("6", "L", "s")
+        assert "warnings" in drive.text, "Logs have their own keys"
+        await drive.press("2", "h")
+        assert "History works in" in drive.message
+        await drive.press("s")
+        assert "No node answers, so nothing can be stored now" in drive.message
+        drive.app.lists.filter_by("n3")
+        await drive.press("escape")
+        assert not drive.app.pane.main_table().filter
+        assert "RECONNECTING" in drive.text
+        await drive.press("escape")
+        await drive.sees("NOT CONNECTED")
+
+
+@pytest.mark.parametrize("keys", [("r",), ("e", "enter")], ids=["r", "the same address"])
+async def test_after_giving_up_r_or_the_same_address_tries_to_connect_again(keys, tmp_path, world):
+    async with looking(tmp_path / "s") as drive:
+        await lost(drive)
+        await drive.press("escape")
+        await drive.sees("NOT CONNECTED")
+        assert hints(drive) == "r Try now  e Edit address  q Quit  ? Help"
+        await drive.press("5", "escape")
+        assert "[1 Cluster]" in drive.text, "escape backs out again"
+        (tmp_path / "s").symlink_to(world.control)
+        await drive.pass_time(60.0)
+        assert "NOT CONNECTED" in drive.text
+        await drive.press(*keys)
+        await drive.sees("HEALTHY")
+        assert "e Edit address" not in hints(drive)
+
+
+async def test_a_new_address_replaces_the_old_one_once_it_answers(tmp_path, world):
+    async with looking(tmp_path / "old") as drive:
+        await lost(drive)
+        await drive.press("e")
+        assert "Where is the cluster?" in drive.text
+        assert drive.app.focused.value == str(tmp_path / "old")
+        await drive.enter(str(tmp_path / "new"), instead=True)
+        await drive.sees("Not attached: there is nothing at")
+        assert "RECONNECTING" in drive.text
+        (tmp_path / "new").symlink_to(world.control)
+        await drive.press("e")
+        await drive.enter(str(tmp_path / "new"), instead=True)
+        await drive.sees("HEALTHY")
+        assert tuple(drive.app.clusters.known) == (str(tmp_path / "new"),)
+        assert "w goes back" not in drive.text, "there is nothing to go back to"
+
+
+async def test_a_cluster_never_reached_can_be_tried_again(tmp_path, world):
+    clock = HandClock()
+    nothing = mock.Mock(side_effect=SourceError("there is nothing at /srv/node7"))
+    async with dashboard(source=LazySource(nothing), clock=clock) as drive:
+        drive.app.clusters.known = {"node": lambda: attached(clock, data_dir=str(tmp_path))}
+        await drive.sees("There is no cluster to show.")
+        assert hints(drive) == "r Try now  e Edit address  q Quit  ? Help"
+        (tmp_path / "control.sock").symlink_to(world.control)
+        await drive.press("r")
+        await drive.sees("HEALTHY")
+
+
+async def test_a_local_cluster_offers_to_start_and_no_other_address():
+    async with dashboard(nodes=2) as drive:
+        for name in drive.cluster.nodes:
+            drive.app.bridge.receive(LinkLost(name, "silent for 5 s", drive.clock.now() + 60.0))
+        await drive.look()
+        assert "RECONNECTING" in drive.text
+        await drive.press("e")
+        assert "Folders works in Keys" in drive.message
+        await drive.press("escape")
+        assert "NOT CONNECTED" not in drive.text
+
+
+async def test_reconnecting_is_possible_in_read_only_mode(tmp_path):
+    clock = HandClock()
+    source = ReadOnlySource(attached(clock, control=str(tmp_path / "s")))
+    async with dashboard(source=source, clock=clock) as drive:
+        drive.app.read_only = True
+        await lost(drive)
+        for key in ("r", "e", "escape", "escape"):
+            await drive.press(key)
+            assert "--read-only" not in drive.message, key
+        await drive.sees("NOT CONNECTED")
+
+
+def started(drive):
+    """The dashboard has started three nodes. Returns what is awaited at its end."""
+    source = drive.app.bridge.source
+    source.started_here, source.close = ("n1", "n2", "n3"), mock.AsyncMock()
+    return source.close
+
+
+async def left(drive):
+    await drive.until(lambda: not drive.app.is_running or drive.app.return_code is not None)
+
+
+@pytest.mark.parametrize(
+    ("option", "key", "stopped"), [("", "k", False), ("", "s", True), ("leave", "", False), ("stop", "", True)]
+)
+async def test_quitting_asks_whether_started_nodes_keep_running_unless_an_option_says_so(option, key, stopped):
+    async with dashboard() as drive:
+        close = started(drive)
+        drive.app.clusters.nodes_afterwards = option
+        await drive.press("q")
+        if key:
+            assert "n1, n2, n3 were started by this dashboard" in drive.text
+            await drive.press(key)
+        await left(drive)
+    close.assert_awaited_once_with(stop_nodes=stopped)
+
+
+async def test_escape_cancels_quitting_and_ctrl_c_asks_even_in_a_field():
+    async with dashboard() as drive:
+        close = started(drive)
+        await drive.press("q", "escape")
+        assert drive.app.is_running
+        await drive.press("4", "slash", "ctrl+c")
+        assert "Quit?" in drive.text
+        await drive.press("ctrl+c")
+        assert drive.text.count("Quit?") == 1
+        await drive.press("escape")
+    close.assert_not_awaited()
+
+
+@pytest.mark.parametrize("held", [False, True], ids=["picture moves", "picture is held"])
+async def test_a_running_transfer_is_not_cut_off_without_a_word(held, tmp_path, drive):
+    drive.offer()
+    await begin(drive, tmp_path, held=held)
+    await drive.press("w", "enter")
+    assert "Transfers to this cluster are still running" in drive.message
+    assert "nodes 5/5" in drive.text
+    await drive.press("q")
+    assert "1 transfer will be cancelled. A store that is repeated sends only" in drive.text
+    await drive.press("escape")
+    drive.app.clusters.known = {"demo": lambda: drive.app.bridge.source}
+    await drive.press("q")
+    assert "1 transfer will be cancelled." in drive.text
+    assert "repeated" not in drive.text, "nothing is left of the demo"
+    await drive.press("q")
+    await left(drive)

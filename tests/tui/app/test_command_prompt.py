@@ -1,0 +1,37 @@
+"""The command line as a dialog."""
+
+from dfs_tui.app.command_parser import CompletionSources, offers
+from dfs_tui.app.command_prompt import PromptDialog
+from dfs_tui.widgets.cells import UNICODE
+from dfs_tui.widgets.path_completion import CommandCompletion
+from tests.tui.dialog_host import shown
+
+KNOWN = CompletionSources(nodes=("n1", "n2"))
+
+
+def dialog_of(palette=False):
+    def found(text):
+        extra = [CommandCompletion("!kill Kill", "K at once")] if palette and "kill".startswith(text) else []
+        return [*extra, *offers(text, KNOWN)]
+
+    return PromptDialog("Command", found, UNICODE, palette=palette)
+
+
+async def test_an_incomplete_command_from_the_list_stays_in_the_field():
+    async with shown(dialog_of) as dialog:
+        await dialog.write("node s")
+        await dialog.press("down", "down", "enter")
+        assert dialog.app.answers == ["node stop"], "without a node it is the selected one"
+    async with shown(dialog_of) as dialog:
+        await dialog.write("sor")
+        await dialog.press("down", "enter")
+        assert dialog.app.answers == []
+        assert "sort COLUMN" in dialog.text
+
+
+async def test_the_palette_selects_the_first_match():
+    async with shown(lambda: dialog_of(palette=True)) as dialog:
+        await dialog.write("ki")
+        assert "K at once" in dialog.text
+        await dialog.press("enter")
+        assert dialog.app.answers == ["!kill"]

@@ -1,0 +1,184 @@
+"""The user's settings file: what it changes, and that a mistake in it costs nothing but itself."""
+
+import re
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from dfs_tui.app.config import LISTS, OwnCommand, printed, understood
+from dfs_tui.app.user_commands import OwnCommands
+from dfs_tui.keymap import ACTIONS, USUAL, key_name, key_of
+from tests.tui.app_driver import dashboard
+
+HOSTILE = "a b'c\"d$(e)`f`;g\n-h \\i*"
+
+
+def test_the_printed_settings_are_the_defaults():
+    found = understood(printed())
+    assert found.mistakes == ()
+    assert [(each.id, each.bound) for each in found.table.actions] == [(each.id, each.bound) for each in ACTIONS]
+    assert all(found.arranged(columns) == tuple(columns) for columns in LISTS.values())
+    with_example = understood(re.sub(r"^# (?=\[\[|\w+ = )", "", printed(), flags=re.M))
+    assert with_example.mistakes == ()
+    assert [command.name for command in with_example.commands.values()] == ["Page through"]
+
+
+@pytest.mark.parametrize(
+    ("text", "line", "said"),
+    [
+        ("mouse = true\nview = nodes", 2, "Invalid value"),
+        ("mouse = 1", 1, "true or false"),
+        ("\n# x\nview = 'nods'", 3, "no view 'nods'"),
+        ("pictures = 'png'", 1, "no kind of pictures 'png'"),
+        ("colour = 'red'", 1, "no setting 'colour'"),
+        ("[keys]\nstore = 's'\nretreive = 'r'", 3, "did you mean 'retrieve'"),
+        ("[keys]\n\nstore = 'ctl+x'", 3, "no key 'ctl+x'"),
+        ("[keys]\nstore = 'u'\nretrieve = 'u'", 3, "u is the key of Store already"),
+        ("[columns]\nnodes = [\n 'node',\n 'colour']\nkeys = ['key']", 2, "no column 'colour'"),
+        ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'", 4, "what to run"),
+        ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'\nrun = 'd \"e'", 6, "no closing quotation"),
+        ("[[commands]]\nname = 'c'\nrun = \"sh -c 'cat \\\"{key}\\\"'\"", 3, "{key} is quoted by itself"),
+        ("keys = 3", 1, "keys must be a table"),
+        ("clusters = 5", 1, "clusters must be a table"),
+        ("[clusters]\nnas = ' '", 2, "where is nas"),
+        ("commands = ['ls']", 1, "begins with [[commands]]"),
+        ("[[commands]]\nname = 'a'\nrun = ' '", 1, "what to run"),
+        ("mouse = true\nview = 'x", 2, "all settings have their defaults"),
+    ],
+)
+def test_a_mistake_is_named_with_its_line_and_costs_only_itself(text, line, said):
+    (mistake,) = understood(text).mistakes
+    assert mistake.startswith(f"line {line}: ")
+    assert said in mistake
+
+
+def test_a_key_that_is_given_away_is_taken_from_its_usual_action():
+    table = understood('[keys]\nstore = "r ctrl+y"\nkill = ""').table
+    assert [table.action_for(key, "logs").id for key in ("r", "ctrl+y")] == ["store", "store"]
+    assert table.by_id["retrieve"].keys == table.by_id["kill"].keys == ()
+    assert table.action_for("r", "activity") == USUAL.by_id["again"]  # a view's own meaning stays
+    assert all(key_of(key_name(key)) == key for key in USUAL.keys)
+    former = understood('[keys]\nstop = "t"').table
+    assert [former.action_for("t", view).id for view in ("nodes", "cluster")] == ["stop", "view_timeline"]
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        ("{python}", "{key}"),
+        ("sh", "-c", '{python} "$1"', "sh", "{key}"),
+        ("sh", "-ec", "{python} {key}"),
+        ("sh", "-c", "-e", "{python} {key}"),
+    ],
+)
+def test_a_name_reaches_the_program_as_one_argument(run, tmp_path):
+    script = tmp_path / "said"
+    script.write_text(f"#!{sys.executable}\nimport sys\nprint(ascii(sys.argv[1:]))")
+    script.chmod(0o755)
+    command = OwnCommand("x", tuple(word.replace("{python}", str(script)) for word in run))
+    words = command.words({"key": HOSTILE, "node": "{key}", "cluster": "", "answer": ""})
+    assert subprocess.run(words, capture_output=True, text=True, check=True).stdout.strip() == ascii([HOSTILE])
+    elsewhere = OwnCommand("x", ("ssh", "nas", "ls", "{key}")).words({"key": HOSTILE})
+    assert shlex.split(elsewhere[-1]) == [HOSTILE]
+
+
+@pytest.mark.parametrize(
+    "run",
+    [
+        ("tmux", "new-window", "less {key}"),
+        ("script", "-c", "cat<{key}"),
+        ("env", "-S", "less -- {node} {key}"),
+        ("scp", "nas:{key}", "."),
+    ],
+)
+def test_a_name_that_another_program_could_hand_to_a_shell_is_harmless(run):
+    command, values = OwnCommand("x", run), {"key": "a/ü-1.jpg", "node": "nas", "cluster": "", "answer": ""}
+    assert "a/ü-1.jpg" in " ".join(command.words(values))
+    assert OwnCommand("x", ("git", "commit", "-m", "x {answer}")).words({"answer": "a b"})[-1] == "x a b"  # one's own
+    for name in (HOSTILE, "a; touch p", "$(touch p)", "a b", "-rf", "+!touch", "`p`", "a\np", "~"):
+        with pytest.raises(ValueError, match="read as a command"):
+            command.words({**values, "key": name})
+
+
+SETTINGS = """
+view = "keys"
+[columns]
+keys = ["size", "key"]
+[keys]
+help = "u"
+[[commands]]
+name = "Echo"
+key = "&"
+run = "echo {answer} {key}"
+prompt = "How?"
+question = "Echo {key}?"
+[[commands]]
+name = "Missing"
+key = "f5"
+run = "/no/such/program {node} {cluster}"
+[[commands]]
+nam = "x"
+"""
+
+
+async def _with(drive, path, settings=SETTINGS):
+    path.write_text(settings)
+    drive.app.preferences.configure(path)
+    drive.app.preferences.apply()
+    await drive.look()
+
+
+async def test_settings_change_the_view_the_columns_and_the_keys(tmp_path):
+    async with dashboard(size=(200, 40)) as drive:
+        await _with(drive, tmp_path / "dashboard.toml")
+        assert drive.app.view_name == "keys"
+        assert re.search(r"SIZE +\W* ?KEY", drive.text)
+        assert "COPIES" not in drive.text.partition("KEY")[2].splitlines()[0]
+        assert "& Echo" in drive.text.splitlines()[-1]
+        notes = [line.text for line in drive.app.bridge.log.lines.values()]
+        assert any("line 18: there is no setting of a command 'nam'; did you mean 'name'?" in text for text in notes)
+        await drive.press("u", "slash")
+        await drive.type("Echo")
+        assert "echo {answer} {key}" in drive.text
+
+
+async def test_an_own_command_asks_and_runs_with_the_selected_key(tmp_path):
+    async with dashboard(size=(200, 40)) as drive:
+        await _with(drive, tmp_path / "dashboard.toml")
+        key = drive.app.pane.main_table().cursor_id
+        await drive.press("ampersand")
+        await drive.enter("loud and clear")
+        assert f"Echo {key}?" in drive.text
+        await drive.press("y")
+        await drive.sees(f"Echo: loud and clear {key}")
+        await drive.press("ctrl+p")
+        await drive.enter("Missing")
+        await drive.sees("Missing: /no/such/program: No such file or directory")
+        drive.cluster.hold("a; b", 1, "")
+        await drive.sees("a; b")
+        drive.app.pane.main_table().select("a; b")
+        OwnCommands(drive.app).begin(OwnCommand("Tell", ("echo", "about {key}")))
+        await drive.sees("Tell: echo: 'a; b' could be read as a command")
+        drive.app.read_only = True
+        await drive.press("f5")
+        assert "Missing is off with --read-only" in drive.message
+
+
+async def test_an_own_command_finds_dfs_core_wherever_the_dashboard_was_installed(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", "/usr/bin:/bin")
+    command = '[[commands]]\nname = "V"\nkey = "&"\nrun = "dfs-core --version"'
+    async with dashboard() as drive:
+        await _with(drive, tmp_path / "dashboard.toml", command)
+        await drive.press("ampersand")
+        await drive.sees("V: dfs-core")
+
+
+async def test_the_output_of_an_own_command_is_shown_although_keys_were_pressed_meanwhile(tmp_path, drive):
+    ends = tmp_path / "ends"
+    run = f"sh -c 'until [ -e {ends} ]; do sleep 0.02; done; echo first; echo last'"
+    await _with(drive, tmp_path / "dashboard.toml", f'[[commands]]\nname = "Slow"\nkey = "&"\nrun = "{run}"')
+    await drive.press("ampersand", "4", "j")
+    ends.touch()
+    await drive.until(lambda: "first" in drive.text and "last" in drive.text)

@@ -1,0 +1,150 @@
+"""Between the sources and the screen."""
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from dfs_tui.app.event_bridge import SAMPLE_S, SAMPLES, Bridge
+from dfs_tui.cluster import events
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.types import Direction, Level, TransferState
+from dfs_tui.transfers.state import StoreRequested
+from dfs_tui.transfers.tasks import FAILURES_NOTED_MAX, FILES_AT_ONCE, SMALL_AT_ONCE, SMALL_BYTES
+from dfs_tui.transfers.upload_plan import Found, Scan, plan
+from dfs_tui.widgets.cells import ASCII
+from tests.tui.generated.cluster import GeneratedCluster
+from tests.tui.generated.source import GeneratedSource
+from tests.tui.worlds import HandClock, notes
+
+
+class Scripted(GeneratedSource):
+    """A source whose stores and retrieves do what the test says."""
+
+    def __init__(self):
+        super().__init__(GeneratedCluster(seed=1, keys_wanted=1, busy=False), HandClock())
+        self.under_way = self.most = 0
+        self.stored = []
+        self.refuses = lambda key: False
+        self.goes_on = asyncio.Event()
+        self.goes_on.set()
+
+    async def store_one(self, item, moved):
+        self.under_way += 1
+        self.most = max(self.most, self.under_way)
+        try:
+            moved(item.size_bytes // 2)
+            await asyncio.sleep(0)
+            await self.goes_on.wait()
+            if self.refuses(item.key):
+                raise SourceError("unreadable")
+            self.stored.append(item.key)
+        finally:
+            self.under_way -= 1
+
+
+@pytest.fixture
+def source():
+    return Scripted()
+
+
+@pytest.fixture
+def bridge(source):
+    return Bridge(source, HandClock())
+
+
+def request(count, size_bytes=10):
+    found = tuple(Found(f"/d/f{number}", f"d/f{number}", size_bytes) for number in range(count))
+    return StoreRequested(plan(Scan(("/d",), found), "", ()), "/d")
+
+
+def transfer(bridge):
+    bridge.pump()
+    (found,) = bridge.transfers.values()
+    return found
+
+
+def test_only_messages_of_the_dashboard_are_news(bridge):
+    bridge.receive(events.Noted(Level.INFO, "of a node", "n1"))
+    bridge.note(Level.WARNING, "of the dashboard")
+    bridge.pump()
+    assert [note.text for note in bridge.take_notices()] == ["of the dashboard"]
+    assert bridge.take_notices() == []
+
+
+def test_idle_periods_leave_no_gap_in_the_graph(source):
+    clock = HandClock()
+    bridge = Bridge(source, clock)
+    bridge.pump()
+    for pause_s in (1.25, 0.75, 3.0):
+        clock.time += pause_s
+        bridge.pump()
+    assert len(bridge.picture(ASCII).samples) == 1 + 5.0 / SAMPLE_S
+    clock.time += 1e6
+    bridge.pump()
+    assert len(bridge.picture(ASCII).samples) == SAMPLES
+
+
+async def test_a_folder_is_stored_with_limited_concurrency_and_counted(bridge, source):
+    await bridge.own.store(request(50))
+    done = transfer(bridge)
+    assert sorted(source.stored) == sorted(f"d/f{number}" for number in range(50))
+    assert source.most == SMALL_AT_ONCE
+    assert (done.state, done.files_done, done.done_bytes) == (TransferState.DONE, 50, 500)
+    assert notes(bridge) == ["Stored d/ (50 files)"]
+
+
+async def test_all_transfers_share_a_limited_concurrency(bridge, source):
+    await asyncio.gather(*(bridge.own.store(request(5, SMALL_BYTES)) for _ in range(4)))
+    assert source.most == FILES_AT_ONCE
+    assert len(source.stored) == 20
+
+
+async def test_a_failed_file_is_named_and_the_others_are_stored(bridge, source):
+    source.refuses = lambda key: key == "d/f1"
+    await bridge.own.store(request(3))
+    failed = transfer(bridge)
+    assert (failed.state, failed.files_done, failed.done_bytes) == (TransferState.FAILED, 2, 20)
+    assert failed.text == "1 of 3 files were not stored: unreadable"
+    assert "d/f1 was not stored: unreadable" in notes(bridge)
+    before = len(notes(bridge))
+    source.refuses = lambda key: True
+    await bridge.own.store(request(100))
+    assert len(notes(bridge)) == before + FAILURES_NOTED_MAX + 1, "many failures are summarised"
+
+
+async def test_an_error_that_concerns_every_file_ends_the_store(bridge, source):
+    source.ask = mock.AsyncMock(side_effect=SourceError("no majority"))
+    assert not await bridge.own.store(request(200))
+    assert notes(bridge) == ["d/: 200 of 200 files were not stored: no majority"]
+    assert transfer(bridge).text == "200 of 200 files were not stored: no majority"
+
+
+async def test_a_cancelled_store_reports_the_stored_files(bridge, source):
+    source.goes_on.clear()
+    task = asyncio.create_task(bridge.own.store(request(3)))
+    await asyncio.sleep(0.01)
+    name = transfer(bridge).id
+    assert bridge.own.cancel(name)
+    await asyncio.gather(task, return_exceptions=True)
+    assert transfer(bridge).state is TransferState.CANCELLED
+    assert transfer(bridge).text == "0 of 3 files were stored"
+    assert not bridge.own.cancel(name)
+    assert source.under_way == 0
+
+
+async def test_a_drop_from_a_disk_that_hangs_is_reported(bridge, monkeypatch):
+    hangs = mock.AsyncMock(side_effect=SourceError("the disk did not answer"))
+    monkeypatch.setattr("dfs_tui.transfers.scan.dropped_paths", hangs)
+    assert await bridge.own.dropped_paths("/x") == ()
+    assert notes(bridge) == ["the disk did not answer"]
+
+
+def test_a_rate_uses_the_time_of_the_events_and_not_of_the_drawing(source):
+    clock = HandClock()
+    bridge = Bridge(source, clock)
+    bridge.receive(events.TransferQueued("own/1", Direction.STORE, "a", 1000, 1))
+    for step in range(5):
+        bridge.receive(events.TransferAdvanced("own/1", step * 100, 0))
+        clock.time += 0.1
+    assert transfer(bridge).rate.per_s == pytest.approx(1000)

@@ -1,0 +1,107 @@
+"""What the dashboard did can be done again from its list of actions."""
+
+from pathlib import Path
+
+import pytest
+
+from dfs_core.client import IfExists
+from dfs_core.client.excludes import Excluded
+from dfs_tui.app.command_parser import understood
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.logs.activity import CannotRepeat, repeating_command
+from dfs_tui.nodes import actions as nodes
+from dfs_tui.peers import actions as links
+from dfs_tui.peers.state import peer_links
+from dfs_tui.repair import actions as repair
+from dfs_tui.repair.state import WorkerAt, WorkerRequest
+from dfs_tui.transfers.state import RetrieveRequested, StoreRequested
+from dfs_tui.transfers.tasks import retrieve_again, store_again
+from dfs_tui.transfers.upload_plan import Found, Scan, plan
+from tests.tui.generated.cluster import GeneratedCluster
+from tests.tui.generated.source import GeneratedSource
+from tests.tui.worlds import HandClock, healthy
+
+KEY = "my key"
+(LINK, *_) = peer_links(healthy())
+WORKER, PAUSE = WorkerAt("n1", "n1", "scrub"), WorkerRequest("pause", "scrub", "n1")
+
+
+async def again(act):
+    cluster = GeneratedCluster(seed=1, keys_wanted=3, busy=False)
+    for key in (KEY, "other", "d/x"):
+        cluster.hold(key, 1, "")
+    bridge = Bridge(GeneratedSource(cluster, HandClock()), HandClock())
+    await act(bridge)
+    bridge.pump()
+    return understood(repeating_command(bridge.activity.entries[bridge.activity.ids[0]]))
+
+
+@pytest.mark.parametrize(
+    ("act", "verb", "words"),
+    [
+        (lambda bridge: bridge.files.remove([KEY]), "rm", [KEY]),
+        (lambda bridge: bridge.files.verify([KEY]), "verify", [KEY]),
+        (lambda bridge: bridge.files.transfer_keys({"a b": (KEY, [KEY])}, moves=True), "mv", [KEY, "to", "a b"]),
+        (lambda bridge: bridge.files.transfer_keys({"e": ("d/", ["d/x"])}, moves=False), "cp", ["d/", "to", "e"]),
+        (lambda bridge: repair.repair_now(bridge), "repair", []),
+        (lambda bridge: repair.limit_repair(bridge, 1 << 20), "repair", ["rate", "1048576"]),
+        (lambda bridge: repair.collect(bridge), "collect", []),
+        (lambda bridge: repair.confirm_recovery(bridge), "recovery", []),
+        (lambda bridge: repair.scrub(bridge, [("n1", "n1")], everywhere=False), "scrub", ["n1"]),
+        (lambda bridge: repair.set_workers(bridge, PAUSE, [WORKER]), "workers", ["pause", "scrub", "n1"]),
+        (lambda bridge: nodes.run_node(bridge, "kill", "n2"), "node", ["kill", "n2"]),
+        (lambda bridge: links.allow(bridge, LINK), "peers", ["allow", LINK.seen_by, LINK.name]),
+        (lambda bridge: links.ban(bridge, LINK, (60.0, "1m")), "peers", ["ban", LINK.seen_by, LINK.name]),
+    ],
+)
+async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words):
+    command = await again(act)
+    assert (command.verb.name, list(command.words)) == (verb, words)
+
+
+@pytest.mark.parametrize(
+    ("act", "why"),
+    [
+        (lambda bridge: bridge.files.remove([KEY, "other"]), "mark them"),
+        (lambda bridge: bridge.files.restore(KEY, 3), "h on a key"),
+        (lambda bridge: nodes.bring_up(bridge, [], 1), ":up 3"),
+        (lambda bridge: bridge.files.share(KEY), "no key for this"),
+    ],
+)
+async def test_an_action_without_a_command_says_what_to_do(act, why):
+    with pytest.raises(CannotRepeat, match=why):
+        await again(act)
+
+
+def storing(paths, folder="", *, origin="", excluded=None):
+    files = tuple(Found(path, Path(path).name, 1) for path in paths)
+    made = plan(Scan(tuple(paths), files), folder, ())
+    return store_again(StoreRequested(made, origin, folder, excluded or Excluded()))
+
+
+def test_a_store_is_repeated_with_its_folder_and_what_is_left_out(monkeypatch):
+    monkeypatch.setenv("HOME", "/home/ann")
+    assert storing(["/home/ann/b.raw"], origin="/home/ann/b.raw") == ":store '~/b.raw'"
+    assert storing(["/a/b.raw"], "photos/2 4/", origin="/a/b.raw") == ":store /a/b.raw as 'photos/2 4/'"
+    left_out = Excluded(("*.tmp",), caches=True)
+    command, excluded = understood(storing(["/a/b", "/a/c"], "x", origin="/a", excluded=left_out)).without_exclusions()
+    assert (command.parted("as"), excluded) == ((("/a",), "x/"), left_out)
+    assert "several places" in storing(["/a/b", "/c/d"])
+
+
+@pytest.mark.parametrize(
+    ("request_", "line"),
+    [
+        (RetrieveRequested(KEY, 1, "~/x"), ":retrieve 'my key' --if-exists number to '~/x'"),
+        (RetrieveRequested("k", 1, "/tmp/", if_exists=IfExists.SKIP), ":retrieve k --if-exists skip to /tmp/"),
+        (RetrieveRequested("k", 1, "/tmp/", if_exists=IfExists.REPLACE), ":retrieve k"),
+        (RetrieveRequested("d/", 1, "/tmp/"), ":retrieve d/"),
+    ],
+)
+def test_a_retrieve_is_repeated_but_asks_before_it_replaces(request_, line):
+    assert retrieve_again(request_) == line
+    understood(line)
+
+
+def test_an_older_version_is_retrieved_again_from_its_history():
+    assert "older version" in retrieve_again(RetrieveRequested("k", 1, "/tmp/", version=3))

@@ -1,0 +1,33 @@
+"""The dock and the message line."""
+
+from dfs_tui.app.status_bars import STAYS_S
+from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferQueued
+from dfs_tui.cluster.types import Direction, TransferState
+from dfs_tui.transfers.render import ROWS
+from dfs_tui.widgets.text_lines import Lines
+
+
+def docked(drive):
+    return bool(drive.app.main(Lines, "#dock").display)
+
+
+async def test_running_transfers_are_shown_below_all_other_views_until_a_moment_after_their_end(drive):
+    await drive.press("2")
+    assert not docked(drive)
+    drive.app.bridge.receive(TransferQueued("own/1", Direction.STORE, "beach.raw", 2048, 1))
+    drive.app.bridge.receive(TransferAdvanced("own/1", 1024, 0))
+    await drive.look()
+    assert "1 active" not in drive.message, "it is said once"
+    assert len(drive.app.main(Lines, "#dock").shown) == 1 + ROWS, "as high as with more, so that nothing jumps"
+    for key in ("3", "4", "6", "7"):
+        await drive.press(key)
+        assert docked(drive)
+    for key in ("1", "5"):
+        await drive.press(key)
+        assert not docked(drive)
+    await drive.press("2")
+    drive.app.bridge.receive(TransferEnded("own/1", TransferState.DONE))
+    await drive.look()
+    assert docked(drive)
+    await drive.pass_time(STAYS_S + 1.0)
+    assert not docked(drive)

@@ -1,0 +1,49 @@
+"""What a pane draws from, and the counts that rose or fell."""
+
+from dfs_tui.cluster import events
+from dfs_tui.cluster.state import ClusterView, reduce
+from dfs_tui.cluster.trends import SHOWN_S, ChangedNumbers, copy_counts, key_counts
+from dfs_tui.nodes.state import node_counts
+from tests.tui.values import replace
+from tests.tui.worlds import healthy, report
+
+
+def test_only_chunks_of_reachable_nodes_are_counted():
+    assert node_counts(healthy()) == {("node", name): 100 for name in ("n1", "n2", "n3")}
+    lost = reduce(healthy(), events.LinkLost("n3", "no word", 9.0), 1.0)
+    assert set(node_counts(lost)) == {("node", "n1"), ("node", "n2")}
+    for name in ("n1", "n2"):
+        lost = reduce(lost, events.LinkLost(name, "no word", 9.0), 1.0)
+    assert node_counts(lost) == {}
+
+
+def test_surplus_copies_count_as_the_wanted_number():
+    told = replace(report("n1"), copies_found=(1, 0, 5, 90, 4))
+    view = reduce(healthy(), events.NodeReported("n1", told), 1.0)
+    assert copy_counts(view) == {("copies", 0): 1, ("copies", 1): 0, ("copies", 2): 5, ("copies", 3): 94}
+    assert copy_counts(ClusterView()) == copy_counts(healthy()) == {}
+
+
+def test_a_key_count_of_zero_is_shown():
+    assert key_counts({3: 7, 1: 2, -1: 5}) == {("keys", 0): 0, ("keys", 1): 2, ("keys", 2): 0, ("keys", 3): 7}
+    assert key_counts({}) == {}
+
+
+def test_a_changed_count_briefly_shows_its_direction():
+    changes = ChangedNumbers()
+    changes.observe({"a": 3, "b": 3, "c": 3}, 10.0)
+    changes.observe({"a": 4, "b": 2, "c": 3}, 11.0)
+    assert [changes.way(name, 11.5) for name in ("a", "b", "c", "unknown")] == [1, -1, 0, 0]
+    assert [changes.way(name, 11.0 + SHOWN_S) for name in ("a", "b")] == [0, 0]
+    for now, count in ((20.0, 5), (21.0, 3)):
+        changes.observe({"a": count}, now)
+    assert changes.way("a", 21.1) == -1, "the last of two changes counts"
+
+
+def test_a_count_read_for_the_first_time_has_no_direction():
+    changes = ChangedNumbers()
+    changes.observe({"a": 1}, 1.0)
+    changes.observe({"a": 100}, 2.0, quiet=True)
+    assert changes.way("a", 2.0) == 0
+    changes.observe({"a": 101}, 3.0)
+    assert changes.way("a", 3.0) == 1

@@ -1,0 +1,228 @@
+"""The source of a real cluster."""
+
+import asyncio
+import os
+from contextlib import asynccontextmanager
+from functools import partial
+
+import msgspec
+import pytest
+
+from dfs_core.client import Client, LayoutFound, LayoutNode, NoMajority
+from dfs_core.encoding.admin_messages import GetLayout
+from dfs_core.encoding.control_messages import ListKeys, SmallFile, StoreFile, StoreFiles
+from dfs_core.limits import MIB
+from dfs_tui.cluster import events
+from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
+from dfs_tui.cluster.live_source import DRAIN_LOOK_S, DrainMonitor, LiveSource
+from dfs_tui.cluster.node_link import BACKOFF_FIRST_S
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.cluster.types import DrainReport
+from dfs_tui.transfers.upload_plan import ToStore
+from tests.tui.cluster.watched import hearing
+from tests.tui.values import replace
+from tests.tui.worlds import N1, N2, HandClock, report, store
+
+
+def source_of(clock, control):
+    return LiveSource(clock, str(control), dial=partial(Client.connect, control, timeout_s=5.0))
+
+
+@asynccontextmanager
+async def watched(world):
+    clock = HandClock()
+    source = source_of(clock, world.control)
+    async with hearing(source.watch) as heard:
+        await heard.has(events.KeysListed)
+        yield source, heard, clock
+
+
+async def retrieve(source, key, path, moved):
+    return await source.ask(lambda client: client.retrieve_path(key, path, progress=moved), wait_s=None)
+
+
+async def test_all_keys_are_listed_when_the_link_comes_up(world):
+    wanted = [world.key(f"k{number:04}") for number in range(1200)]
+    for some in (wanted[:500], wanted[500:1000], wanted[1000:]):
+        await world.client.store_files([SmallFile(key, os.urandom(16), 0, 0, b"x") for key in some])
+    async with watched(world) as (_, heard, _):
+        await heard.until(lambda: any(isinstance(e, events.KeysListed) and e.complete for e in heard))
+        found = [entry.key for event in heard.of(events.KeysListed) for entry in event.entries]
+        assert [key for key in found if key.startswith(world.key())] == wanted
+        assert heard[0] == events.SourceOpened(str(world.control), can_run_nodes=False, attached=str(world.control))
+
+
+async def test_copies_are_counted_a_moment_after_a_change(world):
+    def counted():
+        return sum(request.copies for request in world.asked(ListKeys))
+
+    async with watched(world) as (_, heard, clock):
+        await clock.advance(5.0)
+        before = counted()
+        await world.put("new")
+        await heard.has(events.KeyStored)
+        while counted() == before:
+            await clock.advance(0.5)
+            await asyncio.sleep(0.01)
+
+
+async def test_folders_with_a_number_of_copies_of_their_own_are_told(world):
+    await world.client.set_copies(world.key("films"), 2)
+    async with watched(world) as (_, heard, clock):
+        while events.CopiesChosen({world.key("films"): 2}) not in heard:
+            await clock.advance(0.5)
+            await asyncio.sleep(0.01)
+    await world.client.set_copies(world.key("films"), 0)
+
+
+async def test_a_file_is_stored_with_progress_and_retrieved_unchanged(tmp_path, world):
+    data = bytes(range(256)) * 4000
+    (tmp_path / "in").write_bytes(data)
+    key = world.key("a/b")
+    file = ToStore(str(tmp_path / "in"), key, len(data))
+    async with watched(world) as (source, _, _):
+        tally = await store(source, file)
+        assert (tally.left(), tally.same) == ([], set())
+        assert await world.client.retrieve(key) == data
+        assert (await store(source, file)).same == {key}
+        assert not (await store(source, file, compare=False)).same
+        moved: list[int] = []
+        out = str(tmp_path / "out")
+        await retrieve(source, key, out, moved.append)
+        assert (tmp_path / "out").read_bytes() == data
+
+
+async def test_a_store_continues_after_a_lost_link(tmp_path, world):
+    files = []
+    for name in "abc":
+        (tmp_path / name).write_bytes(os.urandom(2 * MIB))
+        files.append(ToStore(str(tmp_path / name), world.key(name), 2 * MIB))
+    async with watched(world) as (source, heard, clock):
+        world.answers[StoreFiles] = world.lose_link
+        storing = asyncio.create_task(store(source, *files))
+        await heard.has(events.LinkLost)
+        await clock.advance(BACKOFF_FIRST_S)
+        assert (await storing).left() == []
+        for name in "abc":
+            assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
+
+
+async def test_errors_of_the_cluster_end_a_store_and_those_of_a_file_do_not(tmp_path, world):
+    (tmp_path / "in").write_bytes(b"x")
+    there, gone = (ToStore(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))
+    async with watched(world) as (source, _, _):
+        for kind in (StoreFile, StoreFiles):
+            world.refuse(kind, NoMajority(["ab" * 32]))
+        with pytest.raises(SourceError, match="no majority"):
+            await store(source, there)
+        world.calm()
+        tally = await store(source, gone, there)
+        assert tally.left() == [gone]
+        assert "No such file" in tally.failures[gone.key]
+        with pytest.raises(SourceError, match="no such key"):
+            await retrieve(source, "nothing", str(tmp_path / "out"), lambda _: None)
+
+
+async def test_without_any_node_every_request_fails_at_once(tmp_path, world):
+    source = source_of(HandClock(), tmp_path / "none")
+    assert source.started_here == ()
+    with pytest.raises(SourceError, match="not started here"):
+        await source.manage(lambda nodes: nodes.kill("n1"))
+    async with hearing(source.watch) as heard:
+        await heard.has(events.LinkLost)
+        with pytest.raises(SourceError, match="no node answers"):
+            await store(source, ToStore("/x", "a", 1))
+    for _ in range(2):
+        await source.close(stop_nodes=True)
+
+
+async def test_the_progress_of_a_drain_is_reported(world):
+    async with watched(world) as (source, heard, _):
+        draining = LayoutNode(str(world.node.node_id), "full", "", 1, "draining", True, 9, 9, 9)
+        world.answers[GetLayout] = LayoutFound(1, 3, [draining], 1, 1, False)
+        source.refresh()
+        await heard.has(events.DrainsReported)
+
+
+async def test_a_request_goes_to_the_node_of_its_link_and_its_errors_are_translated(world):
+    async with watched(world) as (source, _, _):
+        await source.ask(lambda client: client.set_worker("resync", "pause"), "node")
+        assert {worker.name: worker.paused for worker in await world.client.workers()}["resync"]
+        with pytest.raises(SourceError, match="no worker"):
+            await source.ask(lambda client: client.set_worker("nothing", "pause"), "node")
+        with pytest.raises(SourceError, match="n9 does not answer"):
+            await source.ask(lambda client: client.start_scrub(), "n9")
+        with pytest.raises(SourceError, match="no answer within 0 s"):
+            await source.ask(lambda _: asyncio.sleep(9), wait_s=0.01)
+
+
+async def test_a_refresh_lists_everything_again_and_reconnects_lost_nodes(world):
+    async with watched(world) as (source, heard, _):
+        await heard.until(lambda: any(isinstance(e, events.KeysListed) and e.complete for e in heard))
+        source.refresh()
+        await heard.has(events.KeysRestarted, 2)
+        world.link.drop("the node was stopped")
+        await heard.has(events.LinkLost)
+        opened = len(heard.of(events.LinkOpened))
+        source.refresh()  # the clock stands still: nobody would dial before it goes on
+        await heard.has(events.LinkOpened, opened + 1)
+
+
+class Layout:
+    """What the next look finds."""
+
+    def __init__(self):
+        self.looks = 0
+        self.nodes = [LayoutNode(node, "full", "", 1, "joined", True, 9, 9, 9) for node in (N1, N2)]
+        self.failure: SourceError | None = None
+
+    async def ask(self):
+        self.looks += 1
+        if self.failure is not None:
+            raise self.failure
+        return LayoutFound(1, 3, self.nodes, 1, 1, False)
+
+    def empty(self, state, held=-1):
+        """n2 is so now."""
+        self.nodes[1] = msgspec.structs.replace(self.nodes[1], state=state, held_chunks=held)
+
+
+@asynccontextmanager
+async def watching():
+    layout, clock = Layout(), HandClock()
+    watch = DrainMonitor(layout.ask, clock, lambda text: text.replace(N2[:12], "n2"))
+    async with hearing(watch.run) as heard:
+        yield watch, layout, heard, clock
+
+
+async def test_the_progress_of_draining_is_followed_and_its_end_reported_once():
+    async with watching() as (watch, layout, heard, clock):
+        watch.heard(NodeReported("n1", report("n1")))
+        assert not layout.looks, "nobody is draining"
+        layout.empty("draining")
+        peers = tuple(replace(peer, member_state="draining") for peer in report("n1").peers[1:])
+        watch.heard(NodeReported("n1", replace(report("n1"), peers=peers)))
+        await heard.until(lambda: heard == [DrainsReported((DrainReport(N2, 9),))])
+        for held in (4, 0, 0):
+            layout.empty("draining", held)
+            await clock.advance(DRAIN_LOOK_S)
+            told = DrainsReported((DrainReport(N2, held),))
+            await heard.until(lambda told=told: heard.of(DrainsReported)[-1] == told)
+        layout.empty("joined")
+        await clock.advance(DRAIN_LOOK_S)
+        await heard.until(lambda: heard.of(DrainsReported)[-1] == DrainsReported(()))
+        assert [event.text for event in heard.of(Noted)] == ["n2 is empty: safe to remove"]
+        looks = layout.looks
+        await clock.advance(60.0)
+        assert layout.looks == looks
+
+
+async def test_the_progress_of_draining_is_requested_again_if_no_node_answers():
+    async with watching() as (watch, layout, heard, clock):
+        layout.empty("draining", 3)
+        layout.failure = SourceError("no node answers")
+        watch.look()
+        await heard.until(lambda: layout.looks == 1)
+        layout.failure = None
+        await clock.advance(DRAIN_LOOK_S)
+        await heard.has(DrainsReported)

@@ -1,0 +1,275 @@
+"""Files of this machine: listing, comparing, opening, and disks that do not answer."""
+
+import asyncio
+import os
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+
+from dfs_core.client import IfExists
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.filenames import folder_key
+from dfs_tui.cluster import local_fs
+from dfs_tui.cluster.local_fs import with_deadline
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.transfers import open_with, scan
+from tests.tui.app_driver import make_tree
+
+
+async def test_a_scan_gives_the_future_names_of_files(tmp_path):
+    tree = make_tree(tmp_path)
+    found = await scan.scan([str(tree)])
+    assert [(file.name, file.size_bytes) for file in found.files] == [("pics/a b.raw", 3000), ("pics/sub/c.raw", 5000)]
+    assert not found.skipped
+    assert not found.single
+    single = await scan.scan([str(tree / "a b.raw")])
+    assert single.single
+    assert single.files[0].name == "a b.raw"
+
+
+async def test_files_that_cannot_be_stored_are_omitted_with_a_reason(tmp_path):
+    folder = make_tree(tmp_path)
+    os.mkfifo(folder / "pipe")
+    (folder / "dangling").symlink_to(tmp_path / "nothing")
+    (folder / "loop").symlink_to(folder, target_is_directory=True)
+    (folder / "local").mkdir()
+    (folder / "local" / "cluster.json").write_text('{"format": 1, "made": 0, "nodes": []}')
+    (folder / "local" / "lock").touch()
+    found = await scan.scan([str(folder), str(tmp_path / "missing")])
+    reasons = {Path(left.path).name: left.why for left in found.skipped}
+    assert set(reasons) == {"pipe", "dangling", "loop", "missing", "local"}
+    assert reasons["local"] == "holds data of dfs itself"
+    assert "fifo" in reasons["pipe"]
+    assert all(str(tmp_path) not in why for why in reasons.values()), "the path stands beside it anyway"
+    assert len(found.files) == 2
+
+
+async def test_a_listing_marks_folders_with_a_slash_and_an_unreadable_folder_is_empty(tmp_path):
+    make_tree(tmp_path)
+    (tmp_path / "x.md").touch()
+    assert sorted(await local_fs.list_folder(str(tmp_path))) == ["pics/", "x.md"]
+    assert await local_fs.list_folder(str(tmp_path / "nothing")) == ()
+
+
+async def test_a_drop_contains_only_absolute_existing_paths(tmp_path, monkeypatch):
+    folder = make_tree(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    assert await scan.dropped_paths(f"'{folder}/a b.raw'") == (f"{folder}/a b.raw",)
+    assert await scan.dropped_paths("pics") == ()
+    assert await scan.dropped_paths("/\ud800") == ()
+
+
+async def test_a_target_is_in_the_typed_folder_or_the_typed_path(tmp_path):
+    (tmp_path / "a.raw").touch()
+    target, number = local_fs.target_for, IfExists.NUMBER
+    assert await target(str(tmp_path), "a.raw", number) == str(tmp_path / "a.raw"), "numbered when it is written"
+    assert await target(f"{tmp_path}/new/deep/", "a.raw", number) == str(tmp_path / "new/deep/a.raw")
+    assert (tmp_path / "new/deep").is_dir()
+    assert await target(str(tmp_path / "other.raw"), "a.raw", IfExists.SKIP) == str(tmp_path / "other.raw")
+    assert await target(str(tmp_path), "new", number) == str(tmp_path / "new-2"), "a file beside the folder"
+    assert await target(str(tmp_path), "new", number, folder=True) == str(tmp_path / "new-2")
+    assert await target(str(tmp_path), "new", number, folder=True) == str(tmp_path / "new-3"), "new-2 was created"
+    assert await target(str(tmp_path), "new", IfExists.REPLACE, folder=True) == str(tmp_path / "new")
+
+
+async def test_only_what_is_of_the_same_kind_is_replaced(tmp_path):
+    (tmp_path / "sub").mkdir()
+    (tmp_path / "file").touch()
+    os.mkfifo(tmp_path / "fifo")
+    for name, folder, why in (
+        ("sub", False, "there is a folder"),
+        ("fifo", False, "no regular file"),
+        ("file", True, "there is a file"),
+        ("file/x/y", False, "a part of this path is a file"),
+    ):
+        with pytest.raises(SourceError, match=why):
+            above, _, leaf = f"{tmp_path}/{name}".rpartition("/")
+            await local_fs.target_for(f"{above}/", leaf, IfExists.REPLACE, folder=folder)
+
+
+async def test_a_small_file_gets_a_number_if_its_name_is_taken(tmp_path):
+    path = tmp_path / "a.txt"
+    path.write_text("mine")
+    assert await local_fs.write_file(str(path), "größe") == str(tmp_path / "a-2.txt")
+    assert (tmp_path / "a-2.txt").read_bytes() == "größe".encode()
+    assert path.read_text() == "mine"
+    with pytest.raises(SourceError, match="No such file"):
+        await local_fs.write_file(str(tmp_path / "none" / "a"), "new")
+
+
+async def test_folders_files_and_missing_paths_are_distinguished(tmp_path):
+    (tmp_path / "file").touch()
+    found = [
+        await local_fs.is_folder(place) for place in (str(tmp_path), "~/", f"{tmp_path}/file", f"{tmp_path}/gone/")
+    ]
+    assert found == [True, True, False, False]
+
+
+async def test_a_disk_that_hangs_is_reported_without_waiting(tmp_path, monkeypatch):
+    (tmp_path / "file").touch()
+    monkeypatch.setattr(local_fs, "DISK_TIMEOUT_S", 0.0)  # no disk is as quick
+    assert await local_fs.list_folder(str(tmp_path)) == ()
+    with pytest.raises(SourceError, match="did not answer"):
+        await local_fs.write_file(str(tmp_path / "new"), "")
+
+
+async def test_a_name_that_is_not_utf8_round_trips(tmp_path):
+    odd = os.fsdecode(b"gr\xf6\xdfe")
+    (tmp_path / odd).mkdir()
+    (tmp_path / odd / odd).write_bytes(b"x")
+    (found,) = (await scan.scan([str(tmp_path / odd)])).files
+    assert found.name == "gr‛xF6‛xDFe/gr‛xF6‛xDFe"
+    folder, _, leaf = found.name.rpartition("/")
+    assert local_fs.local_names(f"~/in ‛xF6/{folder}/", "~/in ‛xF6/", leaf) == (f"~/in ‛xF6/{odd}/", odd)
+
+
+async def test_empty_folders_and_unusual_modes_are_found(tmp_path):
+    for name, mode in (("empty", 0o755), ("private", 0o700), ("usual", 0o755)):
+        (tmp_path / "a" / name).mkdir(parents=True)
+        (tmp_path / "a" / name).chmod(mode)
+    for name in ("private", "usual"):
+        (tmp_path / "a" / name / "file").touch()
+    (tmp_path / "a").chmod(0o755)
+    found = await scan.scan([str(tmp_path / "a")])
+    assert [file.name for file in found.files] == ["a/private/file", "a/usual/file"]
+    assert [folder.name for folder in found.folders] == [folder_key("a/empty"), folder_key("a/private")]
+
+
+async def test_the_number_of_hanging_file_tasks_is_limited(monkeypatch):
+    monkeypatch.setattr(local_fs, "LOOKS_MAX", 20)  # threads of the tests before may still be ending
+    goes_on, before, said = threading.Event(), threading.enumerate(), []
+    for _ in range(21):
+        with pytest.raises(SourceError) as raised:
+            await with_deadline(0.0, goes_on.wait)
+        said.append(str(raised.value))
+    assert "within" in said[0]
+    assert "does not answer; avoid paths on it" in said[-1]
+    goes_on.set()
+    for thread in set(threading.enumerate()) - set(before):
+        thread.join(20.0)
+    assert await with_deadline(20.0, lambda: 7) == 7
+
+
+def test_the_program_can_end_while_a_disk_hangs():
+    program = (
+        "import asyncio, threading\n"
+        "from dfs_tui.cluster.source import SourceError\n"
+        "from dfs_tui.cluster.local_fs import with_deadline\n"
+        "try:\n    asyncio.run(with_deadline(0.01, threading.Event().wait))\n"
+        "except SourceError:\n    print('left alone')\n"
+    )
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=True)
+    assert done.stdout == "left alone\n"
+
+
+@pytest.fixture
+def desktop(tmp_path, monkeypatch):
+    """A folder for an opener, with nothing else on the path; there is a file `f` to open."""
+    folder = tmp_path / "bin"
+    folder.mkdir()
+    monkeypatch.setenv("PATH", f"{folder}:/usr/bin:/bin")
+    monkeypatch.setenv("DISPLAY", ":7")
+    monkeypatch.setattr(open_with, "WAIT_S", 60.0)  # what ends is seen to end, however busy this machine is
+    (tmp_path / "f").touch()
+    return folder
+
+
+def say(folder, script):
+    """What the opener does when it is called."""
+    path = folder / open_with.program()
+    path.write_text(f"#!/bin/sh\n{script}\n")
+    path.chmod(0o755)
+
+
+async def test_the_opener_gets_the_exact_path_without_shell_or_terminal(desktop, tmp_path, monkeypatch):
+    asked: list[dict[str, object]] = []
+    begin = subprocess.Popen
+
+    def seen(words, **how):
+        asked.append(how)
+        return begin(words, **how)
+
+    monkeypatch.setattr(subprocess, "Popen", seen)
+    got = tmp_path / "got"
+    nobody = 'read x || echo "nothing typed"; (: < /dev/tty) || echo "no terminal"'
+    say(desktop, f'exec > {got}; printf "%s\\n" "$#" "$1"; {nobody}')
+    path = tmp_path / "a; touch harm 'b' $(id) `id`.txt"
+    path.write_text("x")
+    await open_with.open_file(str(path))
+    assert got.read_text().splitlines() == ["1", str(path), "nothing typed", "no terminal"]
+    assert asked[0]["start_new_session"], "else it ends with the terminal"
+    assert not asked[0].get("shell")
+
+
+@pytest.mark.parametrize(
+    ("script", "said"),
+    [
+        ("echo nothing opens that >&2; exit 4", "nothing opens that"),
+        ("exit 3", "no program opens files of this kind"),
+        ("exit 9", "exit code 9"),
+    ],
+)
+async def test_the_error_of_an_opener_is_quoted_in_one_line(desktop, tmp_path, script, said):
+    say(desktop, script)
+    with pytest.raises(SourceError) as raised:
+        await open_with.open_file(str(tmp_path / "f"))
+    assert str(raised.value) == f"{open_with.program()}: {said}"
+
+
+async def test_an_opener_that_keeps_running_is_not_waited_for(desktop, tmp_path, monkeypatch):
+    monkeypatch.setattr(open_with, "WAIT_S", 0.02)
+    os.mkfifo(tmp_path / "until")
+    say(desktop, f"read x < {tmp_path}/until; echo done > {tmp_path}/ended")
+    await open_with.open_file(str(tmp_path / "f"))
+    assert not (tmp_path / "ended").exists()
+    await asyncio.to_thread((tmp_path / "until").write_text, "now\n")
+    async with asyncio.timeout(60):
+        while not (tmp_path / "ended").exists():
+            await asyncio.sleep(0.01)
+
+
+async def test_without_file_opener_or_desktop_the_reason_is_reported(desktop, tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(desktop))
+    with pytest.raises(SourceError, match=f"there is no {open_with.program()}"):
+        await open_with.open_file(str(tmp_path / "f"))
+    say(desktop, "exit 0")
+    with pytest.raises(SourceError, match="no longer exists"):
+        await open_with.open_file(str(tmp_path / "gone"))
+    monkeypatch.setattr(sys, "platform", "linux")
+    monkeypatch.delenv("DISPLAY")
+    monkeypatch.delenv("WAYLAND_DISPLAY", raising=False)
+    say(desktop, "exit 0")
+    with pytest.raises(SourceError, match="no desktop here"):
+        await open_with.open_file(str(tmp_path / "f"))
+
+
+@pytest.mark.parametrize(
+    ("name", "mode", "runs"),
+    [("a.pdf", 0o644, False), ("a.desktop", 0o644, True), ("A.Command", 0o600, True), ("tool", 0o755, True)],
+)
+async def test_programs_are_recognised_by_suffix_or_permissions(tmp_path, name, mode, runs):
+    (tmp_path / name).touch()
+    (tmp_path / name).chmod(mode)
+    assert await open_with.may_run(str(tmp_path / name)) is runs
+
+
+def test_each_system_has_its_opener(monkeypatch):
+    for platform, program in (("darwin", "open"), ("linux", "xdg-open"), ("freebsd14", "xdg-open")):
+        monkeypatch.setattr(sys, "platform", platform)
+        assert open_with.program() == program
+
+
+async def test_files_are_left_out_by_patterns_and_a_wrong_one_is_named(tmp_path):
+    tree = make_tree(tmp_path)
+    (tree / "cache").mkdir()
+    (tree / "cache" / "CACHEDIR.TAG").write_bytes(b"Signature: 8a477f597d28d172789f06886806bc55")
+    for excluded, names in (
+        (Excluded(("*.raw", "!c.raw")), ["pics/cache/CACHEDIR.TAG", "pics/sub/c.raw"]),
+        (Excluded(("sub/",), caches=True), ["pics/a b.raw"]),
+    ):
+        assert [file.name for file in (await scan.scan([str(tree)], excluded)).files] == names
+    with pytest.raises(SourceError, match="not a valid pattern"):
+        await scan.scan([str(tree)], Excluded(("!",)))

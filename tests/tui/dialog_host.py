@@ -1,0 +1,54 @@
+"""One dialog over an empty app, and what it was dismissed with."""
+
+import asyncio
+from contextlib import asynccontextmanager
+
+from textual.app import App
+
+from tests.tui.app_driver import KEY_NAMES, unpainted
+from tests.tui.widget_host import STYLES, Hosted
+
+
+class Reporter(App[None]):
+    """Shows one dialog."""
+
+    CSS_PATH = STYLES
+    ENABLE_COMMAND_PALETTE = False
+
+    def __init__(self, make):
+        super().__init__()
+        self._make = make
+        self.answers = []
+
+    def on_mount(self):
+        self.push_screen(self._make(), self.answers.append)
+
+
+class Shown(Hosted):
+    """The dialog on screen."""
+
+    async def press(self, *keys):
+        await super().press(*keys)
+        await self.pilot.pause()
+
+    async def sees(self, text):
+        """Wait until `text` is on screen."""
+        try:
+            async with asyncio.timeout(10):
+                while text not in self.text:
+                    await self.pilot.pause(0.02)
+        except TimeoutError:
+            raise AssertionError(f"{text!r} never appeared; the screen:\n{self.text}") from None
+
+    async def write(self, text):
+        await self.press(*(KEY_NAMES.get(char, char) for char in text))
+
+
+@asynccontextmanager
+async def shown(make, size=(80, 24)):
+    """The dialog that `make` makes, on a screen of this size."""
+    app = Reporter(make)
+    with unpainted():
+        async with app.run_test(size=size) as pilot:
+            await pilot.pause()
+            yield Shown(app, pilot)

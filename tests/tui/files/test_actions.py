@@ -1,0 +1,503 @@
+"""Versions of keys, the detail of the key under the cursor, and where keys are."""
+
+import asyncio
+import tempfile
+import time
+from contextlib import nullcontext
+from pathlib import Path
+from unittest import mock
+
+import pytest
+from textual.events import AppBlur, AppFocus
+
+from dfs_tui.__main__ import last_message
+from dfs_tui.app.command_prompt import PromptDialog
+from dfs_tui.app.dashboard import DfsApp
+from dfs_tui.cluster.state import ClusterView
+from dfs_tui.files import actions as key_module
+from dfs_tui.files.actions import AGAIN_S
+from dfs_tui.transfers import actions, open_with
+from dfs_tui.widgets import format as fmt
+from tests.tui.app_driver import Drive, dashboard
+from tests.tui.generated.cluster import content
+from tests.tui.generated.source import GeneratedClient
+
+
+def with_a_past(drive: Drive) -> str:
+    return next(key for key, versions in sorted(drive.cluster.past.versions.items()) if len(versions) > 1)
+
+
+@pytest.mark.parametrize("looked_up", [True, False])
+async def test_undo_and_redo_include_what_was_stored_while_a_deletion_was_asked_about(looked_up, monkeypatch, drive):
+    if not looked_up:
+        monkeypatch.setattr(key_module, "LOOKED_UP_MAX", 0)
+    await drive.press("4")
+    key = drive.app.keys.pane.table.cursor_id
+    await drive.press("ctrl+d")
+    drive.cluster.remove(key)
+    drive.cluster.hold(key, 7, "another computer")
+    if not looked_up:
+        await drive.until(lambda: drive.app.bridge.keys.entries[key].size == 7)
+    await drive.press("d")
+    await drive.sees("z restores it")
+    await drive.press("z")
+    await drive.sees(f"Undid the deletion of {key}")
+    assert drive.cluster.keys[key].entry.size == 7
+    await drive.press("Z")
+    assert "Delete this key?" in drive.text
+    await drive.press("d")
+    await drive.until(lambda: key not in drive.cluster.keys)
+
+
+async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
+    go_on = asyncio.Event()
+    remove = GeneratedClient.remove
+
+    async def slow(client: GeneratedClient, keys: list[str]) -> object:
+        await go_on.wait()
+        return await remove(client, keys)
+
+    first, second = sorted(drive.cluster.keys)[:2]
+    await drive.app.bridge.files.remove([first])
+    monkeypatch.setattr(GeneratedClient, "remove", slow)
+    await drive.press("4")
+    drive.app.keys.pane.table.select(second)
+    await drive.press("ctrl+d", "d", "z")
+    assert f"The deletion of {second} still runs" in drive.message
+    drive.clock.time += 60.0
+    await drive.press("Z")
+    assert f"The deletion of {second} still runs" in drive.message
+    assert first not in drive.cluster.keys
+    go_on.set()
+    await drive.until(lambda: drive.app.bridge.steps.next_undo() == (second,))
+    await drive.press("z")
+    await drive.until(lambda: second in drive.cluster.keys)
+    assert first not in drive.cluster.keys
+
+
+async def test_a_key_may_go_while_a_command_is_typed(drive):
+    await drive.press("4", "colon")
+    await drive.until(lambda: isinstance(drive.app.screen, PromptDialog))
+    gone, *left = sorted(drive.cluster.keys)
+    drive.cluster.remove(gone)
+    await drive.until(lambda: gone not in drive.app.bridge.keys.entries)
+    await drive.type(f"rm {left[-1][:-1]}")
+    await drive.sees(left[-1])
+
+
+async def test_an_older_version_is_compared_retrieved_and_after_a_question_restored(tmp_path, drive):
+    key = with_a_past(drive)
+    old, before = drive.cluster.past.of(key)[1], drive.cluster.keys[key].entry.version
+    await drive.press("4")
+    drive.app.keys.pane.table.select(key)
+    await drive.press("h")
+    await drive.sees(f"History of {key[:12]}")
+    await drive.press("space", "j", "c")
+    await drive.sees("The content differs")
+    assert "@@" in drive.text
+    await drive.press("escape")
+    await drive.sees("History of")
+    await drive.press("r")
+    await drive.enter(f"{tmp_path}/", instead=True)
+    await drive.sees("Retrieved")
+    (written,) = tmp_path.iterdir()
+    assert f".{old.version}." in written.name
+    await drive.press("h")
+    await drive.sees("History of")
+    await drive.press("j", "R")
+    assert "Restore this version?" in drive.text
+    await drive.press("enter")
+    assert drive.cluster.keys[key].entry.version == before, "enter is no answer"
+    await drive.press("R")
+    await drive.sees("Restored version")
+    assert drive.cluster.keys[key].entry.version > before
+
+
+async def test_a_folder_gets_another_number_of_copies_after_its_price_was_said():
+    async with dashboard(folders=True) as drive:
+        await drive.press("4")
+        drive.app.keys.pane.table.select("photos/")
+        await drive.press("N")
+        await drive.sees("they survive the loss of one node")
+        await drive.enter("2")
+        await drive.sees("become free")
+        assert not drive.cluster.copies_chosen
+        await drive.press("c")
+        await drive.sees("photos now wants 2 copies")
+        assert drive.cluster.copies_chosen == {"photos": 2}
+        await drive.sees("wanted  2  chosen here")
+        assert [drive.app.transfers.free_space(key)[0] for key in ("photos/new", "new")] == [2, 3]
+        await drive.command("copies photos --default")
+        await drive.sees("With 3, they survive the loss of 2")
+        await drive.press("c")
+        await drive.until(lambda: not drive.cluster.copies_chosen)
+
+
+async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
+    await drive.press("4")
+    first, second = sorted(drive.cluster.keys)[:2]
+    await drive.sees(f"This stands for the demo's '{first[:12]}")
+    await drive.press("j")
+    await drive.sees(f"This stands for the demo's '{second[:12]}")
+    await drive.sees("3 of 3 whole")
+    drive.cluster.kill(min(drive.cluster.keys[second].holders))
+    await drive.pass_time(AGAIN_S + 0.2)
+    await drive.sees("2 of 3 whole")
+
+
+async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them():
+    async with dashboard(size=(80, 24)) as drive:
+        await drive.press("4")
+        assert "whole" not in drive.text
+        await drive.press("enter")
+        await drive.sees("3 of 3 whole")
+        await drive.press("escape")
+        assert "whole" not in drive.text
+        assert drive.app.view_name == "keys"
+
+
+async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
+    monkeypatch.setattr(key_module, "REST_S", 3600.0)
+    answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.look
+
+    async def once(*what: object) -> object:
+        return next(answers, None) or await look(*what)
+
+    drive.app.bridge.files.look = once
+    await drive.press("4", "j", "j", "j")
+    assert "asking the nodes" in drive.text
+    assert drive.app.bridge.facts is None
+    monkeypatch.setattr(key_module, "REST_S", 0.001)
+    await drive.press("j")
+    await drive.sees("CONTENT no answer within 30 s")
+    await drive.sees(content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
+    assert "COPIES  3 of 3" in drive.text
+
+
+async def test_a_key_looks_into_a_file_and_the_arrows_into_those_beside(drive):
+    await drive.press("4")
+    first, second, *_ = drive.app.keys.pane.table.ids
+    await drive.press("i")
+    await drive.sees(f"─ {first} ─")
+    await drive.press("left", "right")
+    await drive.sees(f"─ {second} ─")
+    heading = f"This stands for the demo's {second!r}."
+    await drive.sees(heading)
+    await drive.sees("the first ")
+    await drive.press("e")
+    await drive.sees("the last ")
+    await drive.press("e")
+    await drive.sees("the first ")
+    assert heading in drive.text
+    await drive.pilot.resize_terminal(44, 20)
+    await drive.until(lambda: heading[-8:] in drive.text and heading not in drive.text)
+    await drive.press("escape")
+    assert "esc closes" not in drive.text
+    assert drive.app.keys.pane.table.cursor_id == second
+
+
+async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_are_not_known(monkeypatch, drive):
+    await drive.press("4")
+    with monkeypatch.context() as patch:
+        patch.setattr(key_module, "ASKED_MAX", 0)
+        drive.app.lists.filter_by("node:n9 photos")
+        await drive.look()
+    unknown = sum("photos" in key for key in drive.cluster.keys)
+    assert "No key matches node:n9 photos." in drive.text
+    assert f"The locations of {unknown} keys are not known" in drive.text
+    wanted = {key for key, found in drive.cluster.keys.items() if "n3" in found.holders}
+    assert 0 < len(wanted) < 40
+    drive.app.lists.filter_by("node:n3")
+    await drive.until(lambda: set(drive.app.bridge.keys.visible) == wanted)
+    assert f"{len(wanted)} of 40 · /node:n3" in drive.text
+    assert "not known" not in drive.text
+    await drive.press("escape")
+    assert "40 keys" in drive.text
+
+
+async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
+    async with dashboard(folders=True) as drive:
+        await drive.press("4")
+        table = drive.app.keys.pane.table
+        keys = {key: found.entry.size for key, found in drive.cluster.keys.items()}
+        folder = table.cursor_id
+        size_of = lambda start: sum(size for key, size in keys.items() if key.startswith(start))  # noqa: E731
+        assert folder == min(f"{key.partition('/')[0]}/" for key in keys)
+        assert fmt.size(size_of(folder)) in drive.text
+        await drive.press("enter")
+        assert f"Keys ▸ {folder}" in drive.text
+        assert table.cursor_id.startswith(folder)
+        await drive.press("left")
+        assert table.cursor_id == folder
+        await drive.press("right", "escape")
+        assert (drive.app.view_name, table.cursor_id) == ("keys", folder)
+        await drive.press("enter", "g", "enter")
+        assert table.cursor_id == folder, "the row above all others leads back"
+        await drive.press("enter")
+        key = table.cursor_id
+        await drive.press("e")
+        assert table.cursor_id == key
+        assert list(table.ids) == sorted(keys)
+        await drive.press("backspace")
+        assert "a list of keys from all folders" in drive.message
+        await drive.press("e", "backspace", "backspace")
+        assert "This is the top" in drive.message
+        await drive.press("escape", "escape")
+        assert drive.app.view_name == "keys", "in Cluster, ctrl+d removes a node"
+        assert "1 shows the cluster" in drive.message
+        table.select(folder)
+        await drive.press("l")
+        assert f"Keys ▸ {folder}" in drive.text
+        await drive.press("g", "h")
+        assert table.cursor_id == folder
+        await drive.press("l", "g", "l")
+        assert table.cursor_id == folder, "as in vi"
+        await drive.press("h")
+        assert "There is no file here that has a history" in drive.message
+
+
+async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_keys(tmp_path):
+    async with dashboard(folders=True) as drive:
+        await drive.press("4")
+        table = drive.app.keys.pane.table
+        assert list(table.ids) == sorted(table.ids)
+        await drive.press("o", "s")
+        sizes = drive.app.bridge.folders.totals
+        assert list(table.ids) == sorted(table.ids, key=lambda row: -sizes[row].size_bytes)
+        await drive.press("o", "k")
+        await drive.press("O")
+        assert list(table.ids) == sorted(table.ids, reverse=True)
+        folder = "notes/"
+        table.select(folder)
+        below = sorted(key for key in drive.cluster.keys if key.startswith(folder))
+        assert sorted(drive.app.keys.selected()) == below
+        await drive.filter(below[0])
+        assert table.cursor_id == below[0], "a filter searches in all folders"
+        await drive.press("escape")
+        table.select(folder)
+        await drive.press("y")
+        assert f"dfs-core retrieve -r {folder}" in drive.text
+        await drive.press("escape", "r")
+        assert f"Retrieve {folder}" in drive.text
+        await drive.enter(f"{tmp_path}/", instead=True)
+        await drive.sees("Retrieved")
+        assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*.md")) == below
+        await drive.press("ctrl+d")
+        assert f"Delete {len(below)} keys" in drive.text
+        await drive.press("d")
+        await drive.until(lambda: not any(key in drive.cluster.keys for key in below))
+        await drive.press("z")
+        await drive.until(lambda: all(key in drive.cluster.keys for key in below))
+
+
+async def test_the_keys_of_an_earlier_moment_are_listed_and_retrieved(tmp_path):
+    async with dashboard(folders=True) as drive:
+        past = drive.cluster.past
+        key = with_a_past(drive)
+        newest, old = past.of(key)[:2]
+        moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(newest.stored_ms / 1000 - 1))
+        await drive.press("4", "a")
+        await drive.type("soon")
+        assert "invalid moment" in drive.text
+        await drive.press("enter")
+        await drive.clear()
+        await drive.type("2d")
+        assert "enter Show" in drive.text
+        await drive.enter(moment, instead=True)
+        await drive.sees(f"as of {moment[:16]}")
+        drive.app.folders.show(key)
+        assert drive.app.bridge.listed.entries[key].version == old.version
+        await drive.press("ctrl+d")
+        assert "The past cannot be changed" in drive.message
+        await drive.press("r")
+        await drive.enter(f"{tmp_path}/", instead=True)
+        await drive.sees("Retrieved")
+        (written,) = tmp_path.iterdir()
+        assert written.read_text() == content(key, old.version)
+        while drive.app.bridge.past is not None:
+            await drive.press("escape")
+        assert "These are the current keys" in drive.message
+        assert (drive.app.view_name, "as of" in drive.text) == ("keys", False)
+        for line, said in (("at nonsense", "invalid moment"), ("at 1999-01-01", "Nothing was stored then")):
+            await drive.command(line)
+            await drive.sees(said)
+        await drive.sees("may be missing: their versions have expired")
+
+
+async def test_keys_and_folders_get_other_names_in_place():
+    async with dashboard(folders=True) as drive:
+        keys = drive.cluster.keys
+        old = next(key for key in sorted(keys) if key.startswith("notes/"))
+        await drive.press("4")
+        drive.app.folders.show(old)
+        await drive.press("M")
+        await drive.sees(f"mv {old} to {old}")
+        await drive.press("backspace", "x", "enter")
+        await drive.until(lambda: old not in keys)
+        assert f"{old[:-1]}x" in keys
+        await drive.sees(f"Moved {old} to {old[:-1]}x")
+        drive.app.folders.open("")
+        drive.app.keys.pane.table.select("notes/")
+        count = sum(key.startswith("notes/") for key in keys)
+        await drive.press("C")
+        await drive.sees("cp notes/ to notes/")
+        await drive.press("backspace", "2", "enter")
+        await drive.until(lambda: sum(key.startswith("notes2/") for key in keys) == count)
+        assert sum(key.startswith("notes/") for key in keys) == count
+        await drive.press("@")
+        await drive.sees("dfs-core cp -r notes notes2")
+
+
+@pytest.mark.parametrize("verb", ["M", "C"])
+async def test_another_name_can_be_undone_and_replaces_a_file_only_after_a_question(verb, drive):
+    for key in ("a/one", "a/two"):
+        drive.cluster.hold(key, 1 + len(key) * (key == "a/two"), "")
+    await drive.press("4")
+    await drive.until(lambda: drive.app.keys.pane.table.select("a/one"))
+    await drive.press(verb, *["backspace"] * 3, "t", "w", "o", "enter")
+    await drive.sees("Replace this file?")
+    await drive.press("escape")
+    assert drive.cluster.past.of("a/two")[0].size == 6
+    await drive.press(verb, *["backspace"] * 3, "t", "w", "o", "enter")
+    await drive.sees("Replace this file?")
+    await drive.press("r")
+    await drive.sees("a/one to a/two; z undoes it")
+    assert drive.cluster.past.of("a/two")[0].size == 1
+    assert ("a/one" in drive.cluster.keys) == (verb == "C")
+    await drive.press("z")
+    await drive.sees("Z does it again")
+    assert [drive.cluster.past.of(key)[0].size for key in ("a/one", "a/two")] == [1, 6]
+    await drive.press("Z")
+    await drive.sees("again; z undoes it")
+    assert drive.cluster.past.of("a/two")[0].size == 1
+
+
+async def test_a_link_to_a_file_is_copied_or_it_is_said_why_there_is_none(drive, monkeypatch):
+    drive.cluster.hold("top", 1, "")
+    await drive.press("4", "L")
+    await drive.sees("was not shared: a generated cluster cannot do this")
+    await drive.until(lambda: drive.app.keys.pane.table.select("top"))
+    await drive.press("L")
+    await drive.sees("only files in a folder can be shared")
+    drive.app.keys.show_history("never")
+    await drive.sees("No history: no such key: never")
+    monkeypatch.setattr(drive.app.bridge.files, "share", mock.AsyncMock(return_value="https://s3.example.org/a"))
+    await drive.press("g", "L")
+    await drive.until(lambda: drive.app.clipboard == "https://s3.example.org/a")
+
+
+async def test_keys_with_the_same_name_are_not_moved_over_each_other():
+    async with dashboard(folders=True) as drive:
+        for key in ("a/same", "b/same"):
+            drive.cluster.hold(key, 1, "")
+        await drive.press("4")
+        await drive.until(lambda: "b/same" in drive.app.bridge.keys.entries)
+        drive.app.bridge.marks.mark(["a/same", "b/same"])
+        drive.app.keys.transfer_to("c/", moves=True)
+        assert "Some of them have the same name" in drive.message
+        drive.app.folders.open("a/")
+        drive.app.bridge.marks.drop()
+        drive.app.keys.pane.table.select("..")
+        await drive.press("M")
+        assert "There is no key to name" in drive.message
+
+
+@pytest.fixture
+def opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
+    """The files that were handed to the system's program. What is kept of them goes with the test's folder."""
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    found: list[Path] = []
+
+    async def open_file(path: str) -> None:
+        found.append(Path(path))
+
+    monkeypatch.setattr(open_with, "open_file", open_file)
+    monkeypatch.setattr(open_with, "why_not", lambda: "")
+    monkeypatch.setattr(actions, "LOOK_S", 0.01)
+    return found
+
+
+async def open_text(drive: Drive, opened: list[Path]) -> str:
+    """Open a text. Returns its key."""
+    key = next(key for key in sorted(drive.cluster.keys) if key.endswith(".md"))
+    await drive.press("4")
+    drive.app.keys.pane.table.select(key)
+    await drive.press("l")
+    await drive.until(lambda: bool(opened))
+    return key
+
+
+async def test_a_changed_file_is_offered_for_storing_once_its_cluster_is_shown_and_can_store(
+    opened, monkeypatch, drive
+):
+    drive.offer()
+    looks: list[None] = []
+    key = await open_text(drive, opened)
+    answers = property(lambda _: looks.append(None) or len(looks) > 3)
+    with monkeypatch.context() as patch:
+        patch.setattr(ClusterView, "can_store", answers)
+        opened[0].write_text("a line more")
+        await drive.sees("1 file")
+        await drive.sees(f"keys    {key}")
+        await drive.press("enter")
+        await drive.until(lambda: not drive.app.transfers.unstored)
+    await drive.app.clusters.switch("second")
+    opened[0].write_text("another line")
+    await drive.pass_time(1.0)
+    assert len(drive.app.screen_stack) == 1, "it belongs to the other cluster"
+    await drive.app.clusters.switch("first")
+    await drive.sees("1 file")
+
+
+async def test_without_a_desktop_a_file_is_opened_in_the_users_editor(opened, tmp_path, monkeypatch, drive):
+    editor = tmp_path / "editor"
+    editor.write_text('#!/bin/sh\necho "$1: a line more" >> "$2"\n')
+    editor.chmod(0o755)
+    monkeypatch.setenv("EDITOR", f"{editor} -w")
+    monkeypatch.delenv("VISUAL", raising=False)
+    monkeypatch.setattr(open_with, "why_not", lambda: "there is no desktop here")
+    monkeypatch.setattr(DfsApp, "suspend", lambda _: nullcontext())
+    key = next(key for key in sorted(drive.cluster.keys) if key.endswith(".md"))
+    size = drive.cluster.keys[key].entry.size
+    await drive.press("4")
+    drive.app.keys.pane.table.select(key)
+    await drive.press("l")
+    await drive.sees("1 file")
+    await drive.press("enter")
+    await drive.until(lambda: drive.cluster.keys[key].entry.size != size)
+    assert not opened
+
+
+async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_survive_the_dashboard(opened):
+    async with dashboard() as drive:
+        await open_text(drive, opened)
+        unstored = [opened[0], opened[0].with_name("letter.pdf")]
+        opened[0].write_text("a line more")
+        await drive.sees("1 file")
+        for name in (".~lock.letter#", "letter.md~", "letter.pdf"):
+            opened[0].with_name(name).write_text("exported")
+        await drive.press("escape", "q")
+        assert "Your changes to" in drive.text
+        assert "lock" not in drive.text
+        printed = last_message(drive.app, tells_nodes=False)
+        for path in unstored:
+            assert path.name in drive.text
+            assert f"copy this file before the machine restarts: {path}" in printed
+    assert [path.read_text() for path in unstored] == ["a line more", "exported"]
+
+
+async def test_the_list_has_the_keys_after_a_dialog_that_opened_behind_another_window(opened, drive):
+    await open_text(drive, opened)
+    table = drive.app.keys.pane.table
+    await drive.press("slash")
+    drive.app.post_message(AppBlur())
+    await drive.look()
+    opened[0].write_text("a line more")
+    await drive.sees("1 file")
+    drive.app.post_message(AppFocus())
+    await drive.press("escape", "g")
+    assert table.cursor_id == table.ids[0]
+    await drive.press("j")
+    assert table.cursor_id == table.ids[1]
+    await drive.press("Z")
+    assert "There is nothing to redo." in drive.message

@@ -1,0 +1,257 @@
+"""Files of this machine beside those of the store, as in Midnight Commander."""
+
+import os
+import threading
+from contextlib import asynccontextmanager
+
+import pytest
+
+from dfs_tui.cluster.connect import attached
+from dfs_tui.cluster.read_only_source import ReadOnlySource
+from dfs_tui.cluster.source import Source
+from dfs_tui.local_pane.state import Comparison
+from tests.tui.app_driver import ClockOnTheWall, dashboard
+
+OLD_NS, NEW_NS = 10**18, 10**18 + 5 * 10**9
+
+
+@pytest.fixture
+def here(tmp_path, monkeypatch):
+    """The folder in which the dashboard is started."""
+    folder = tmp_path / "trip"
+    folder.mkdir()
+    monkeypatch.chdir(folder)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.setenv("DFS_HOME", str(tmp_path / "dfs"))
+    return folder
+
+
+def write(path, text, at_ns=OLD_NS):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    os.utime(path, ns=(at_ns, at_ns))
+
+
+@asynccontextmanager
+async def beside(world, *, read_only=False):
+    """Keys shows the folder of this test, and `m` was pressed."""
+    source: Source = attached(ClockOnTheWall(), control=str(world.control))
+    source = ReadOnlySource(source) if read_only else source
+    async with dashboard(source=source, clock=ClockOnTheWall(), folders=True) as drive:
+        drive.app.read_only = read_only
+        names = [world.key(name) for name in await world.names()]
+        await drive.press("4")
+        await drive.until(lambda: all(name in drive.app.bridge.keys.entries for name in names))
+        drive.app.folders.open(world.key())
+        await drive.press("m")
+        await drive.until(lambda: len(drive.app.sides.folder.path) > 0)
+        yield drive
+
+
+async def told(drive, text):
+    """Wait for this message, but not for its turn on screen, which takes a second of real time."""
+    await drive.until(lambda: text in drive.app.bridge.log.text)
+
+
+def rows(drive, side):
+    """The names on one side (0: this machine, 1: the store), and what is said of each comparison."""
+    lines = [line.split("││")[side] for line in drive.text.splitlines() if line.count("││") == 1]
+    words = [line.strip("│▸ ✔").split() for line in lines]
+    return {found[0]: found[1] for found in words[1:] if len(found) > 1}
+
+
+async def test_both_folders_are_compared(world, here):
+    for name, mine, theirs in (("same", "a", "a"), ("newer", "mine", "old"), ("older", "old", "theirs")):
+        write(here / "deep" / name, mine, NEW_NS if name == "newer" else OLD_NS)
+        date_ns = NEW_NS if name == "older" else OLD_NS
+        await world.client.store(world.key(f"deep/{name}"), theirs.encode(), mtime_ns=date_ns)
+    write(here / "mine", "x")
+    write(here / "both" / "1", "x")
+    await world.put("theirs", "both/1")
+    async with beside(world) as drive:
+        await drive.press("equals_sign")
+        await told(drive, "2 same, 1 newer here, 1 newer in the store, 1 only here, 1 only in the store")
+        assert rows(drive, 0) == {"both/": "same", "deep/": "differs", "mine": "only"}
+        assert rows(drive, 1) == {"both/": "same", "deep/": "differs", "theirs": "only"}
+        await drive.press("g", "j", "j", "enter")
+        await drive.until(lambda: rows(drive, 0) == {"same": "same", "newer": "newer", "older": "older"})
+        assert rows(drive, 1) == {"same": "same", "newer": "older", "older": "newer"}, "both sides open a folder"
+        await drive.press("tab", "backspace")
+        await drive.until(lambda: "mine" in rows(drive, 0) and "theirs" in rows(drive, 1))
+
+
+async def test_files_and_folders_are_copied_to_the_other_side(world, here):
+    write(here / "a.txt", "new")
+    write(here / "pics" / "1.jpg", "one")
+    await world.put("a.txt", data=b"old")
+    await world.put("music/song", data=b"la")
+    async with beside(world) as drive:
+        await drive.press("g", "j", "space", "space", "c")
+        await drive.sees("Replace this file in the store?")
+        await drive.press("r")
+        await drive.until(lambda: world.key("pics/1.jpg") in drive.app.bridge.keys.entries)
+        await told(drive, "z undoes it")
+        assert await world.client.retrieve(world.key("a.txt")) == b"new"
+        await drive.press("z")
+        await told(drive, "Undid the store")
+        assert await world.client.retrieve(world.key("a.txt")) == b"old"
+        assert await world.names() == ["a.txt", "music/song"]
+        await drive.press("tab", "g", "j", "space", "space", "f5")
+        await drive.sees("Replace this file here?")
+        await drive.press("k")
+        await drive.until(lambda: (here / "music" / "song").exists())
+        assert (here / "a.txt").read_text() == "new"
+        await drive.sees("music/ ")
+
+
+async def test_both_folders_are_synchronised_after_a_look_at_what_that_does(world, here):
+    write(here / "mine", "x")
+    await world.put("theirs")
+    async with beside(world) as drive:
+        await drive.press("ctrl+s")
+        await drive.sees("It will store 1 file")
+        await drive.press("tab", "tab")
+        await drive.sees("It will store 1 file, retrieve 1 file")
+        await drive.press("enter")
+        await drive.until(lambda: (here / "theirs").exists())
+        await told(drive, "stored 1 file, retrieved 1 file")
+        assert await world.names() == ["mine", "theirs"]
+        for path in here.iterdir():
+            path.unlink()
+        await drive.press("ctrl+s", "x")
+        await drive.sees("is empty, as if a")
+        await drive.press("enter")
+        await drive.sees("Is this meant?")
+        assert await world.names() == ["mine", "theirs"]
+        await drive.press("y")
+        await told(drive, "removed from the store 2 files")
+        assert await world.names() == []
+
+
+async def test_a_look_at_synchronising_tells_which_newer_files_are_replaced_and_which_stay(world, here):
+    write(here / "a.txt", "old")
+    await world.client.store(world.key("a.txt"), b"newer", mtime_ns=NEW_NS)
+    async with beside(world) as drive:
+        await drive.press("ctrl+s")
+        await drive.sees("replaces a newer one: a.txt")
+        await drive.press("escape")
+        write(here / "a.txt", "newer", NEW_NS)
+        write(here / "b.txt", "b")
+        await drive.press("ctrl+s", "tab")
+        await drive.sees("Nothing to do; only here: 1 file.")
+        await drive.press("x")
+        await drive.sees("Nothing to do.  ")
+        assert "was not deleted" in drive.text
+
+
+async def test_a_disk_that_does_not_answer_stops_nothing(here, monkeypatch):
+    answers, scandir = threading.Event(), os.scandir
+
+    def scan(path):
+        if str(path).endswith("/dead"):
+            answers.wait(60)
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", scan)
+    write(here / "dead" / "file", "x")
+    write(here / "lives" / "file", "x")
+    async with dashboard(folders=True) as drive:
+        await drive.press("4", "m")
+        await drive.sees("dead/")
+        await drive.press("g", "j", "enter", "j")
+        assert "▸   lives/" in drive.text
+        await drive.press("enter")
+        await drive.sees("This machine ▸ ~/trip/lives")
+        answers.set()
+
+
+async def test_the_last_folder_is_open_again_the_next_time(here, tmp_path):
+    write(here / "pics" / "1.jpg", "x")
+    for expected in ("~/trip", "~/trip/pics"):
+        async with dashboard(folders=True, state=tmp_path / "state.json") as drive:
+            await drive.press("4", "m")
+            await drive.sees(f"This machine ▸ {expected} ")
+            await drive.press("G", "enter")
+            await drive.sees("This machine ▸ ~/trip/pics ")
+            await drive.until(lambda: "pics" in (tmp_path / "state.json").read_text())
+
+
+async def test_keys_for_files_of_the_store_do_nothing_to_it_from_this_machines_side(here):
+    write(here / "a", "x")
+    (here / "empty").mkdir()
+    async with dashboard(folders=True, size=(80, 24)) as drive:
+        await drive.press("4", "m")
+        await drive.sees("This machine")
+        await drive.press("ctrl+d")
+        assert "Delete is for files of the store: tab goes there." in drive.text
+        await drive.press("g", "j", "c")
+        await drive.sees("There is no file to copy.")
+        assert len(drive.app.screen_stack) == 1
+        await drive.press("tab", "e", "tab", "c")
+        assert "lists the keys of all folders" in drive.text
+        await drive.press("tab", "e", "tab", "escape", "ctrl+d")
+        await drive.sees("Delete")
+        assert len(drive.app.screen_stack) == 2
+        await drive.press("escape", "m")
+        assert "This machine" not in drive.text
+
+
+async def test_files_of_this_machine_are_sorted_filtered_and_looked_into(here):
+    for name, text in (("a.txt", "one line"), ("b.txt", "a much longer line"), ("c.raw", "x")):
+        write(here / name, text)
+    async with dashboard(folders=True) as drive:
+        await drive.press("4", "m")
+        await drive.sees("c.raw")
+        await drive.press("o", "s")
+        await drive.until(lambda: list(drive.app.sides.folder.rows[1:]) == ["b.txt", "a.txt", "c.raw"])
+        await drive.filter("txt")
+        await drive.press("g", "i")
+        await drive.sees("a much longer line")
+        await drive.press("right")
+        await drive.sees("one line")
+        assert "c.raw" not in drive.text
+
+
+async def test_with_read_only_files_are_compared_and_copied_only_to_this_machine(world, here):
+    write(here / "mine", "x")
+    await world.put("theirs")
+    async with beside(world, read_only=True) as drive:
+        await drive.press("c")
+        assert "Nothing can be stored" in drive.message
+        await drive.press("equals_sign")
+        await told(drive, "1 only here, 1 only in the store")
+        await drive.press("tab", "G", "c")
+        await drive.until(lambda: (here / "theirs").exists())
+        await drive.press("ctrl+s")
+        assert "Sync is off with --read-only" in drive.message
+
+
+async def test_the_details_of_a_file_take_the_place_of_this_machines_side(here):
+    async with dashboard(folders=True, keys=0) as drive:
+        drive.cluster.hold("a.txt", 9, "")
+        await drive.press("4")
+        await drive.sees("a.txt")
+        await drive.press("m")
+        await drive.sees("This machine")
+        await drive.press("tab", "enter")
+        assert "This machine" not in drive.text
+        assert "Detail" in drive.text
+        await drive.press("enter")
+        assert "This machine" in drive.text
+
+
+@pytest.mark.parametrize(
+    ("path", "key", "folder", "other"),
+    [
+        ("/home/ada/pics", "pics/", "/home/ada/pics/2024/may", "pics/2024/may/"),
+        ("/home/ada/pics", "pics/", "/home/ada", ""),
+        ("/home/ada/pics", "old/pics/", "/home/ada", "old/"),
+        ("/home/ada/pics", "old/", "/home/ada", None),
+        ("/home/ada/pics", "pics/", "/home/ada/pictures", None),
+        ("/", "backup/", "/etc", "backup/etc/"),
+    ],
+)
+def test_folders_that_belong_together_are_opened_together(path, key, folder, other):
+    found = Comparison(path, key)
+    assert found.key_for(folder) == other
+    assert other is None or found.path_for(other) == folder

@@ -1,0 +1,208 @@
+"""What files look like, and how little of them is read for it."""
+
+import gzip
+import io
+import os
+import random
+import struct
+import tarfile
+import zipfile
+
+import pytest
+from PIL import Image
+from rich.color import Color
+
+from dfs_tui.files.preview import PIECE_BYTES, Missing, Pieces, look
+from dfs_tui.files.terminal_images import Graphics
+from dfs_tui.widgets.cells import text_of
+from dfs_tui.widgets.format import Terminal
+
+MANY = 1 << 24
+
+
+def seen(name, data, bytes_max=MANY, width=40, height=10, **options):
+    """What it looks like, and how many bytes of it were read."""
+    file, read = Pieces(len(data), bytes_max), 0
+    while True:
+        try:
+            return look(name, file, width, height, **options), read
+        except Missing as piece:
+            file.add(piece.start, data[piece.start : piece.end])
+            read += piece.end - piece.start
+
+
+def saved(picture, kind, **options):
+    file = io.BytesIO()
+    picture.save(file, kind, **options)
+    return file.getvalue()
+
+
+def texts(looked):
+    return [text_of(line) for line in looked.lines]
+
+
+def test_the_beginning_of_a_long_log_is_shown_without_reading_all_of_it():
+    found, read = seen("a.log", b"2026-01-01 started\n" * 1_000_000)
+    assert texts(found)[0] == texts(found)[-1] == "2026-01-01 started"
+    assert found.more and read < 19_000_000 / 50
+
+
+def test_the_end_of_a_long_log_is_shown_without_reading_all_of_it():
+    data = b"".join(b"2026-01-01 %06d \xc3\xbc\n" % number for number in range(900_000))
+    found, read = seen("a.log", data, text_bytes=-100_000)
+    assert texts(found)[-1] == "2026-01-01 899999 ü"
+    assert found.cut and found.what.startswith("the last 4,") and read < 400_000
+    assert {len(line) for line in texts(found)} == {19}
+    assert texts(seen("a.log", b"one\ntwo\n", text_bytes=-100)[0]) == ["one", "two"]
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_the_beginning_of_a_compressed_log_is_shown(damaged):
+    data = gzip.compress(b"".join(b"2026-01-01 %06d\n" % number for number in range(100_000)))
+    found, _ = seen("a.log.gz", data[: len(data) // 2] + b"?" * 99 if damaged else data, text_bytes=50_000)
+    assert texts(found)[1] == "2026-01-01 000001"
+    assert found.what == "the first 2,777 lines, compressed" and found.more
+    assert "of data" in seen("a.gz", gzip.compress(b"\0\1\2" * 99))[0].what
+
+
+def test_all_parts_of_a_compressed_log_are_shown():
+    data = b"".join(gzip.compress(b"part %d\n" % number) for number in range(9000))
+    found, _ = seen("a.log.gz", data)
+    assert (found.what, found.more) == ("9,000 lines, compressed", False)
+    assert texts(found)[-1] == "part 8999"
+    assert seen("a.log.gz", data, text_bytes=7)[0].what == "the first 1 line, compressed"
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("length", [1000, 1001])
+def test_the_end_of_a_long_text_has_the_encoding_of_its_start(encoding, length):
+    data = "\ufeff".encode(encoding) + "".join(f"{number:06} 　Ċü\n" for number in range(40_000)).encode(encoding)
+    found, _ = seen("a.txt", data, text_bytes=-length)
+    assert texts(found)[-1] == "039999 　Ċü" and {len(line) for line in texts(found)} == {10}
+    assert found.cut and found.what.startswith("the last ")
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+def test_a_text_is_read_in_its_encoding(encoding):
+    assert texts(seen("notes.txt", "Grüße\nund mehr\n".encode(encoding))[0]) == ["Grüße", "und mehr"]
+
+
+def test_a_character_cut_by_the_end_of_a_piece_is_no_damage():
+    data = b"x" + "ü".encode() * PIECE_BYTES
+    assert seen("a.txt", data)[0].what == "1 line"
+
+
+def test_code_has_colours_and_its_blank_lines_and_nothing_controls_the_terminal():
+    found, _ = seen("a.py", b"def f():\n    return '\x1b[2J'\n\n\ny = 2\n")
+    assert texts(found) == ["def f():", "    return '\\x1b[2J'", "", "", "y = 2"]
+    assert texts(seen("a.py", b"\n\nx = 1\n")[0]) == ["", "", "x = 1"]
+    assert found.lines[0][0][1] != found.lines[0][2][1]  # a keyword and a name
+
+
+@pytest.mark.parametrize("kind", ["PNG", "GIF", "WEBP", "BMP", "JPEG"])
+def test_a_picture_is_drawn_in_half_blocks(kind):
+    picture = Image.new("RGB", (200, 100), "red")
+    picture.paste("blue", (0, 50, 200, 100))
+    found, _ = seen("a", saved(picture, kind))
+    assert found.what == f"{kind} 200 x 100"
+    assert {text_of(line) for line in found.lines} == {"▀" * 40}
+    top, bottom = found.lines[0][0][1].color.triplet, found.lines[-1][0][1].color.triplet
+    assert top.red > 200 > 60 > top.blue
+    assert bottom.blue > 200 > 60 > bottom.red
+
+
+def photograph():
+    """Noise, with a small picture that is red and green."""
+    small = Image.new("RGB", (160, 107), "lime")
+    small.paste("red", (0, 0, 80, 107))
+    small = saved(small, "JPEG")
+    at = 8 + 2 + 12 + 4  # of the second directory, which names the small picture
+    exif = b"Exif\0\0MM\0*" + struct.pack(">IHHHIHHI", 8, 1, 0x112, 3, 1, 6, 0, at)  # turned by a quarter
+    exif += struct.pack(">HHHIIHHIII", 2, 0x201, 4, 1, at + 30, 0x202, 4, 1, len(small), 0) + small
+    return saved(Image.frombytes("RGB", (900, 600), os.urandom(900 * 600 * 3)), "JPEG", exif=exif)
+
+
+def test_a_photograph_is_shown_by_its_small_picture_the_right_way_up():
+    found, read = seen("IMG_1.JPG", photograph(), width=60, height=20)
+    assert (found.what, read) == ("JPEG 900 x 600", PIECE_BYTES)
+    assert len(found.lines) == 20 and len(text_of(found.lines[0])) == 27  # upright
+    assert found.lines[0][0][1].color.triplet.red > 200 and found.lines[-1][0][1].color.triplet.green > 200
+
+
+def test_a_photograph_is_sharp_unless_only_a_little_of_it_may_be_read(monkeypatch):
+    graphics = Graphics("kitty", (8, 17))
+    monkeypatch.setattr(Terminal, "graphics", lambda: graphics)
+    data = photograph()
+    assert seen("IMG_1.JPG", data, width=60, height=20)[1] == len(data)
+    assert seen("IMG_1.JPG", data, width=60, height=20, text_bytes=16 << 10)[1] == PIECE_BYTES
+    assert seen("IMG_1.JPG", data, len(data) - 1, width=60, height=20)[1] == PIECE_BYTES
+
+
+def test_transparent_parts_of_a_picture_stay_empty():
+    picture = Image.new("RGBA", (4, 4), (0, 0, 0, 0))
+    picture.putpixel((0, 3), (255, 0, 0, 255))
+    lines = seen("a.png", saved(picture, "PNG"), width=4, height=2)[0].lines
+    assert [text_of(line) for line in lines] == ["    ", "▄   "]
+    assert lines[1][0][1].color == Color.from_rgb(255, 0, 0)
+
+
+def test_a_terminal_with_ascii_only_gets_pictures_without_other_characters(monkeypatch):
+    monkeypatch.setattr(Terminal, "ascii_only", True)
+    found, _ = seen("a.png", saved(Image.new("RGB", (200, 100), "red"), "PNG"))
+    assert found.what.isascii() and {text_of(line) for line in found.lines} == {" " * 40}
+    assert found.lines[0][0][1].bgcolor == Color.from_rgb(255, 0, 0)
+
+
+def test_a_picture_beyond_the_limit_is_named_only():
+    noise = saved(Image.frombytes("RGB", (400, 400), os.urandom(480_000)), "PNG")
+    found, read = seen("a.png", noise, bytes_max=2 * PIECE_BYTES)
+    assert found.what == "PNG 400 x 400" and texts(found) == ["It is too large to be shown here."]
+    assert read <= 2 * PIECE_BYTES
+    huge = bytearray(saved(Image.new("RGB", (8, 8)), "BMP"))
+    huge[18:26] = struct.pack("<ii", 20_000, 20_000)  # beyond Pillow's own limit as well
+    found, _ = seen("a.bmp", bytes(huge))
+    assert texts(found) == ["It is too large to be shown here."]
+
+
+def test_a_very_thin_picture_is_a_line():
+    for size, lines, cells in (((1, 1000), 10, 1), ((1000, 1), 1, 40)):
+        found, _ = seen("a.png", saved(Image.new("RGB", size), "PNG"))
+        assert (found.what[:3], len(found.lines), len(texts(found)[0])) == ("PNG", lines, cells)
+
+
+@pytest.mark.filterwarnings("ignore")  # Pillow also warns of damage
+def test_a_damaged_picture_is_no_error():
+    whole, chance = saved(Image.effect_noise((64, 64), 60), "TIFF"), random.Random(5)
+    for _ in range(150):
+        data = bytearray(whole)
+        for _ in range(4):
+            data[chance.choice((chance.randrange(64), -chance.randrange(1, 200)))] = chance.randrange(256)
+        assert seen("a.tiff", bytes(data))[0].what
+
+
+def test_archives_are_listed_without_reading_what_is_in_them():
+    content = os.urandom(3 * PIECE_BYTES)
+    zipped, tarred = io.BytesIO(), io.BytesIO()
+    with zipfile.ZipFile(zipped, "w") as archive, tarfile.open(fileobj=tarred, mode="w") as tar:
+        for number in range(10):
+            archive.writestr(f"photos/{number}", content)
+            entry = tarfile.TarInfo(f"photos/{number}")
+            entry.size = len(content)
+            tar.addfile(entry, io.BytesIO(content))
+    for data, most in ((zipped.getvalue(), 2), (tarred.getvalue(), 11)):
+        found, read = seen("a", data)
+        assert found.what == "archive with 10 entries"
+        assert texts(found)[9] == "  192 KiB  photos/9"
+        assert read <= most * PIECE_BYTES
+    found, _ = seen("a", tarred.getvalue(), bytes_max=5 * PIECE_BYTES)
+    assert found.what == "archive, the first 5 entries"
+
+
+@pytest.mark.parametrize(
+    "data",
+    [random.Random(1).randbytes(5000), b"\xff\xd8\xff\xe0" + bytes(300), b"PK\3\4" + bytes(99), b"BM\0"],
+    ids=("noise", "jpeg", "zip", "bmp"),
+)
+def test_anything_else_is_shown_as_bytes(data):
+    found, _ = seen("a", data)
+    assert texts(found)[0].startswith(f"000000  {data[:2].hex(' ')}")

@@ -1,0 +1,140 @@
+"""Graphs of the machines' load: what they show, and that they rest when the machines do."""
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from dfs_core.client import Load
+from dfs_tui.nodes.load_graphs import (
+    brief_load_lines,
+    height_for,
+    limits,
+    load_lines,
+    load_words,
+    machines,
+    node_load_lines,
+)
+from dfs_tui.nodes.state import NodeRow, NodeState
+from dfs_tui.nodes.traffic import LoadHistory
+from dfs_tui.widgets.cells import UNICODE, text_of
+
+IDLE = Load(processor=5, memory=30, disk=0)
+BUSY = Load(processor=40, memory=30, disk=96, written_bytes_s=80 << 20, received_bytes_s=90 << 20)
+
+
+def row(name: str, load: Load, state: NodeState = NodeState.UP) -> NodeRow:
+    return NodeRow(name, name, state, node=name, load=load)
+
+
+def drawn(rows: list[NodeRow], history: LoadHistory, now: float, height: int = 12) -> list[str]:
+    return [text_of(line).rstrip() for line in load_lines(rows, history, now, 180, height, UNICODE)]
+
+
+def test_a_graph_moves_only_with_new_samples():
+    history = LoadHistory()
+    history.note("n1", 0.0, IDLE)
+    rows = [row("n1", IDLE)]
+    assert drawn(rows, history, 200.0) == drawn(rows, history, 300.0)  # it never changed
+    history.note("n1", 300.0, BUSY)
+    history.note("n1", 310.0, IDLE)
+    assert drawn(rows, history, 320.1) == drawn(rows, history, 321.9) != drawn(rows, history, 322.1)
+
+
+def test_a_node_of_an_older_version_says_so():
+    lines = drawn([row("n1", IDLE), row("old", Load())], LoadHistory(), 10.0)
+    assert any(line.startswith("old") and "its version is older" in line for line in lines)
+    assert "its version is older" in load_words(Load(), UNICODE)
+    assert "version is older" in text_of(node_load_lines(row("old", Load()), LoadHistory(), 1.0, 40, 9, UNICODE)[0])
+
+
+def test_what_is_at_its_limit_comes_first():
+    rows = [row(f"n{number}", IDLE) for number in range(1, 40)] + [row("slow", BUSY), row("off", BUSY, NodeState.DOWN)]
+    assert limits(rows) == "slow: disk busy 96 %"
+    lines = drawn(rows, LoadHistory(), 10.0, height=6)
+    assert len(lines) == 6  # the headings, and five of forty
+    assert lines[0].startswith("TOP 5 OF 40 ")
+    assert lines[1].startswith("slow")
+    assert not limits([row("n1", IDLE)])
+
+
+def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_figures():
+    rows = []
+    for number, where in enumerate(("127.0.0.1:3000", "127.0.0.1:7000", "10.0.0.9:7420", "10.0.0.9:7421"), 1):
+        load = replace(BUSY, own_processor=10 * number, own_memory_bytes=number << 26)
+        rows.append(replace(row(f"n{number}", load), address=where))
+    assert limits(rows[:2]) == "this machine: disk busy 96 %"
+    assert [machine.name for machine in machines(rows)] == ["this machine", "n3", "n4"], "two behind one router"
+    lines = drawn(rows[:2], LoadHistory(), 10.0)
+    processors = [" ".join(line[:30].split()) for line in lines[1:4]]
+    assert processors == ["this machine 40 %", "n1 10 %", "n2 20 %"]
+    assert "64M" in lines[2] and "128M" in lines[3]
+    assert "90.0M/s" in lines[1], "the network is the machine's"
+    assert not any("/s" in line for line in lines[2:])
+
+
+def test_a_full_disk_of_one_node_is_seen_although_others_share_its_machine():
+    history = LoadHistory()
+    calm = replace(BUSY, disk=3, written_bytes_s=0)
+    rows = [replace(row(name, load), address="127.0.0.1:1") for name, load in (("n1", calm), ("n2", BUSY))]
+    for each in rows:
+        history.note(each.node, 0.0, each.load)
+    assert limits(rows) == "n2: disk busy 96 %"
+    lines = drawn(rows, history, 1.0)
+    assert [line.count(" 96 %") for line in lines[1:4]] == [1, 0, 1]
+    assert " 3 %" in lines[2]
+    alone = drawn([row("n2", BUSY)], history, 1.0, height=len(lines))
+    assert lines[1].count("⣿") == alone[1].count("⣿"), "the graph is that of the busiest disk"
+
+
+def test_a_moment_has_the_same_place_in_the_graphs_of_all_machines():
+    history = LoadHistory()
+    history.note("old", 0.0, IDLE)
+    history.note("new", 90.0, IDLE)
+    for name in ("old", "new"):
+        history.note(name, 94.0, BUSY)
+        history.note(name, 98.0, IDLE)
+    lines = drawn([row("old", IDLE), row("new", IDLE)], history, 100.0, height=5)
+    old, new = (next(line for line in lines if line.startswith(name)) for name in ("old", "new"))
+    peaks = [[at for at, sign in enumerate(line) if sign in "⣿⣾⣷⢸⡇⣶⣸⣇"] for line in (old, new)]
+    assert peaks[0] == peaks[1] != []
+
+
+def test_a_time_without_reports_stays_blank_in_a_graph():
+    history = LoadHistory()
+    for at, load in ((0.0, BUSY), (40.0, Load()), (80.0, BUSY)):
+        history.note("n1", at, load)
+    graph = drawn([row("n1", BUSY)], history, 120.0)[-1]
+    processor = graph[24:53]
+    assert re.fullmatch("⣿+.? {5,}.?⣿+", processor.strip())
+
+
+@pytest.mark.parametrize("width", [56, 64, 68, 90])
+def test_small_graphs_have_their_headings_above_them(width):
+    full = replace(BUSY, processor=100, memory=100, disk=100, sent_bytes_s=1000 << 20)
+    heads = text_of(brief_load_lines([row("n1", full)], LoadHistory(), 1.0, width, UNICODE)[0])
+    starts = [heads.index(title) for title in (("PROCESSOR" if width >= 68 else "CPU"), "MEMORY", "DISK", "NET")]
+    assert starts == [number * (width // 4) for number in range(4)]
+    assert all(heads[start - 1] == " " for start in starts[1:])
+    assert len(heads) <= width
+
+
+def test_a_graph_is_full_as_soon_as_there_is_a_sample():
+    history = LoadHistory()
+    history.note("n1", 0.0, BUSY)
+    graph = drawn([row("n1", BUSY)], history, 1.0)[-1]
+    assert graph.count("⣿") > 100
+
+
+def test_in_a_narrow_place_each_graph_has_one_figure():
+    lines = [text_of(line) for line in load_lines([row("n1", BUSY)], LoadHistory(), 1.0, 70, 2, UNICODE)]
+    assert lines[1].split() == ["n1", "40", "%", "30", "%", "96", "%", "90.0M"]
+    assert max(map(len, lines)) <= 70
+
+
+def test_the_panel_is_as_high_as_what_it_shows():
+    for count in range(1, 30):
+        for most in (8, 14, 22):
+            rows = [row(f"n{number}", IDLE) for number in range(count)]
+            height = height_for(rows, most)
+            assert height - 1 <= len(drawn(rows, LoadHistory(), 1.0, height)) <= height <= most

@@ -1,0 +1,260 @@
+"""Links, background workers, the speed of repair, gateways and the recovery sheet."""
+
+from unittest import mock
+
+from dfs_tui.cluster.events import LinkLost, NodeReported
+from dfs_tui.cluster.source import SourceError
+from dfs_tui.gateways.actions import AGAIN_S
+from dfs_tui.peers.state import peer_links
+from tests.tui.app_driver import Drive, dashboard
+from tests.tui.values import replace, watched_of
+
+
+async def on_link(drive: Drive, by: str, name: str) -> None:
+    await drive.press("3")
+
+    def select() -> bool:
+        found = [link.id for link in peer_links(drive.app.bridge.view) if (link.seen_by, link.name) == (by, name)]
+        return bool(found) and drive.app.pane.main_table().select(found[0])
+
+    await drive.until(select)
+    await drive.look()
+
+
+async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_lifted(drive):
+    await on_link(drive, "n1", "n3")
+    await drive.press("B")
+    assert "Ban n3 from n1?" in drive.text
+    assert "n1 leads: n3 gets no new log entries" in drive.text
+    await drive.press("h")
+    await on_link(drive, "n3", "n1")
+    await drive.sees("n1 refuses n3: banned, 59 min")
+    await drive.press("1")
+    await drive.sees("n1 refuses n3: banned, 59 min")
+    await on_link(drive, "n1", "n3")
+    assert "○ banned" in drive.text
+    await drive.press("B")
+    await drive.sees("n1 accepts n3 again")
+    assert len(drive.app.screen_stack) == 1, "lifting a ban asks nothing"
+    await drive.until(lambda: "○ banned" not in drive.text)
+    await drive.press("at")
+    n3 = drive.cluster.nodes["n3"].node
+    lines = [action.line for action in drive.app.bridge.activity.entries.values()]
+    assert lines[0] == f"dfs-core peers ban {n3[:12]} --for 1h  # on n1"
+    assert "dfs-core peers ban" in drive.text
+
+
+async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
+    await on_link(drive, "n1", "n3")
+    drive.answer(ban_peer=mock.AsyncMock(side_effect=SourceError("it would reach no majority")))
+    await drive.press("B", "B")
+    await drive.until(lambda: "n1 to n3: it would reach no majority" in drive.app.bridge.log.text)
+    await drive.press("space")
+    drive.app.bridge.receive(LinkLost("n1", "silent for 5 s", drive.clock.now() + 60.0))
+    await drive.look()
+    await drive.press("B")
+    assert "n1 does not answer, so it cannot be changed." in drive.message
+    assert len(drive.app.bridge.row_marks["peers"]) == 1, "it stays marked"
+
+
+async def test_commands_ask_the_same_questions_as_keys(drive):
+    await drive.command("peers ban n2 n4")
+    await drive.sees("Ban n4 from n2?")
+    await drive.press("B")
+    await drive.until(lambda: bool(drive.cluster.nodes["n2"].bans))
+    await drive.sees("○ banned")
+    await drive.command("peers ban n2 n4")
+    assert "n2 refuses n4 as it is." in drive.message
+    await drive.command("peers allow n2 n4")
+    await drive.sees("n2 accepts n4 again")
+    await drive.command("peers disconnect n2 n4")
+    await drive.sees("Disconnect n2 from n4?")
+    await drive.press("D")
+    await drive.sees("n2 dropped its link to n4")
+    await drive.command("peers ban n2 n9")
+    assert "There is no link from n2 to n9" in drive.message
+
+
+async def on_worker(drive: Drive, row: str) -> None:
+    await drive.press("7")
+    await drive.until(lambda: drive.app.pane.main_table().select(row))
+    await drive.look()
+
+
+def paused(drive: Drive) -> set[str]:
+    return {f"{name}/{worker}" for name, node in drive.cluster.nodes.items() for worker in node.paused}
+
+
+async def test_a_worker_can_be_paused_and_resumed(drive):
+    await on_worker(drive, "n3/scrub")
+    await drive.press("P")
+    await drive.sees("scrub on n3 is paused")
+    assert paused(drive) == {"n3/scrub"}
+    await drive.until(lambda: drive.app.bridge.view.workers["n3"]["scrub"].paused)
+    await drive.press("1")
+    await drive.sees("scrub is paused on n3")
+    await on_worker(drive, "n3/scrub")
+    assert "1 paused" in drive.text
+    await drive.press("P")
+    await drive.sees("scrub on n3 goes on")
+    assert not paused(drive)
+    await drive.press("at")
+    assert ":workers pause scrub n3" in drive.text
+
+
+async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
+    await on_worker(drive, "n2/scrub")
+    await drive.press("space", "space", "P")
+    await drive.until(lambda: paused(drive) == {"n2/scrub", "n3/scrub"})
+    assert "marked" not in drive.text
+    await on_worker(drive, "n4/scrub")
+    await drive.press("W")
+    assert "Pace of scrub on n4" in drive.text
+    await drive.press("t")
+    await drive.sees("now rests 20 times as long")
+    assert drive.cluster.nodes["n4"].paces == {"scrub": 20.0}
+
+
+async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
+    await on_worker(drive, "n3/resync")
+    await drive.press("x", "a")
+    await drive.sees("resync on 5 nodes is paused, also after a restart; repair needs it")
+    assert paused(drive) == {f"n{number}/resync" for number in range(1, 6)}
+    await drive.press("x", "S")
+    await drive.sees("5 nodes now read all their chunks again")
+    await drive.press("x", "c")
+    await drive.sees("0 chunks of 0 B are being freed")
+
+
+async def test_commands_change_workers_and_name_unknown_ones(drive):
+    await drive.press("7")
+    await drive.sees("audit")
+    await drive.command("workers pause scrub n3")
+    await drive.until(lambda: paused(drive) == {"n3/scrub"})
+    await drive.command("workers resume all")
+    await drive.until(lambda: not paused(drive))
+    await drive.command("workers pause nothing")
+    assert "There is no worker nothing; there are audit, collect, resync, scrub." in drive.message
+    await drive.command("scrub n9")
+    assert "There is no node n9" in drive.message
+
+
+async def hurt(drive: Drive) -> None:
+    drive.cluster.kill("n2")
+    await drive.sees("Recovery: n2")
+    await drive.sees("max speed")
+
+
+async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
+    await hurt(drive)
+    assert "max speed unlimited  [ ] change" in drive.text
+    assert "[ Slower  ] Faster" in drive.text
+    await drive.press("left_square_bracket", "left_square_bracket")
+    assert "max speed 512 MiB/s a node" in drive.text
+    await drive.until(lambda: drive.cluster.repair_limit == 512 << 20)
+    await drive.press("right_square_bracket", "right_square_bracket", "right_square_bracket")
+    await drive.until(lambda: drive.cluster.repair_limit == 0)
+    assert "It cannot go faster" in drive.message
+    await drive.press("at")
+    assert "dfs-core settings repair_bytes_s 536870912" in drive.text
+    drive.answer(change_setting=mock.AsyncMock(side_effect=SourceError("no majority")))
+    await drive.press("1", "left_square_bracket")
+    await drive.sees("not changed: no majority")
+    assert "max speed unlimited" in drive.text
+
+
+async def test_with_read_only_neither_workers_nor_the_repair_limit_are_changed(drive):
+    drive.app.read_only = True
+    await hurt(drive)
+    assert "[ ] change" not in drive.text
+    await drive.press("left_square_bracket")
+    assert "off with --read-only" in drive.message
+    await on_worker(drive, "n3/scrub")
+    for key in ("P", "W", "x"):
+        await drive.press(key)
+        assert "--read-only" in drive.message
+    await drive.command("collect")
+    assert "--read-only" in drive.message
+    assert not paused(drive)
+
+
+async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
+    await drive.press("2")
+    drive.app.pane.main_table().select("n2")
+    await drive.look()
+    await drive.press("K", "k", "1", "t")
+    await drive.sees("with fewer than 3 copies")
+    await drive.press("2", "S", "1", "t")
+    await drive.sees("healed for free: n2 still has them")
+    await drive.sees("healed in")
+    await drive.until(lambda: drive.app.bridge.timeline.current is None)
+    (incident,) = drive.app.bridge.timeline.incidents
+    short = f"{incident.reckoning.worst_under:,}"
+    assert f"{short} chunks" in incident.outcome
+    assert f"{short} for free" in incident.outcome, "nobody had begun to make copies"
+    assert "0 unreadable at any time" in incident.outcome
+    assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1
+    await drive.press("at")
+    await drive.sees("Killed n2; healed in")
+
+
+async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
+    async with dashboard(paints=True) as drive:
+        drive.cluster.recovery_confirmed = False
+        await drive.sees("Keep the recovery sheet safe (E)")
+        await drive.press("E", "s")
+        await drive.sees("demod emode")
+        picture = drive.app.export_screenshot()
+        assert "Recovery" in picture and "emode" not in picture
+        await drive.press("s")
+        await drive.sees("demod emode")
+        await drive.press("c")
+        await drive.sees("Confirmed: the recovery sheet is in a safe place")
+        await drive.until(lambda: "Keep the recovery sheet" not in drive.text)
+        await drive.press("at")
+        assert "dfs-core recovery show" in drive.text
+        for text in (drive.text, drive.app.bridge.log.text, repr(drive.app.bridge.activity.entries)):
+            assert "emode" not in text
+
+
+async def test_gateways_access_keys_and_operators_are_listed(drive):
+    await drive.press("2")
+    await drive.sees("invited by laptop, seen")
+    operator = drive.app.bridge.view.operators[0]
+    many = tuple(replace(operator, name=f"phone{number}") for number in range(30))
+    drive.app.bridge.view = replace(drive.app.bridge.view, operators=many)
+    drive.app.draw()
+    assert "phone0 " in drive.text
+    assert "more; 'dfs-core peers --operators' lists them" in drive.text
+    await drive.home()
+    await drive.press("j", "b")
+    await drive.sees("DEMOLAPTOP0000000002")
+    assert "http://127.0.0.1:7480" in drive.text
+    await drive.press("y")
+    assert "Address" in drive.text
+    await drive.press("escape", "tab", "y")
+    assert "dfs-core access revoke DEMOBACKUPS000000001" in drive.text
+    drive.answer(list_access=mock.AsyncMock(side_effect=SourceError("no majority")))
+    await drive.press("escape")
+    await drive.pass_time(AGAIN_S)
+    await drive.sees("The access keys are not known: no majority")
+
+
+async def test_a_synchronised_folder_is_a_transfer_that_goes_on(drive):
+    told = drive.app.bridge.view.reports["n1"].report
+    folder = watched_of("/srv/photos", "photos", "up", drive.clock.wall(), problem="the disk is full")
+    drive.app.bridge.receive(NodeReported("n1", replace(told, folders=(folder,))))
+    await drive.press("5")
+    assert "the disk is full" in drive.text
+    await drive.press("enter")
+    assert "/srv/photos" in drive.text
+    assert "to the store" in drive.text
+
+
+async def test_what_loses_no_file_is_deleted_to_make_room(drive):
+    await drive.command("free")
+    await drive.sees("Make room?")
+    assert "versions: 5.00 MiB. Lost with it: files can no longer be" in drive.text
+    await drive.press("F")
+    await drive.sees("become free within a minute")
+    assert drive.cluster.freed == {"deleted"}

@@ -1,0 +1,84 @@
+"""The recovery sheet is on screen only while it is asked for, with a code that a camera can read."""
+
+import os
+from unittest import mock
+
+import pytest
+import zxingcpp
+
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.local.recovery_sheet import matrix_of
+from dfs_core.model.ids import ClusterId
+from dfs_tui.cluster.types import Sheet
+from dfs_tui.repair.recovery_sheet import SheetDialog
+from dfs_tui.widgets.cells import ASCII, UNICODE
+from tests.tui.dialog_host import Shown, shown
+
+REAL = RecoverySheet(ClusterId(bytes(16)), ClusterSecrets.generate(os.urandom))
+SHEET = Sheet(REAL.text(), tuple(map(tuple, matrix_of(REAL.picture_text()))))
+HALVES = {" ": (False, False), "▀": (True, False), "▄": (False, True), "█": (True, True)}
+SCALE = 4
+
+
+async def read() -> Sheet | str:
+    return SHEET
+
+
+def scanned(text: str) -> str:
+    """What a camera reads from the screen."""
+    width = len(SHEET.code[0])
+    lines = [line for line in text.splitlines() if any(half in line for half in "▀▄█")]
+    left = min(min(line.find(half) for half in "▀▄█" if half in line) for line in lines) - 4
+    cells = [line.ljust(200)[left : left + width] for line in lines]
+    blank = [(False,) * width] * 4
+    rows = [*blank, *(tuple(HALVES[half][low] for half in line) for line in cells for low in (0, 1)), *blank]
+    pixels = b"".join(bytes(0 if dark else 255 for dark in row for _ in range(SCALE)) * SCALE for row in rows)
+    (found,) = zxingcpp.read_barcodes(memoryview(pixels).cast("B", shape=[len(rows) * SCALE, width * SCALE]))
+    return str(found.text)
+
+
+def shows_letters(dialog: Shown) -> bool:
+    return REAL.text().splitlines()[-1].strip() in dialog.text
+
+
+@pytest.mark.parametrize("size", [(120, 36), (80, 50)])
+async def test_text_and_code_are_shown_on_demand(size):
+    async with shown(lambda: SheetDialog(read, UNICODE), size) as dialog:
+        assert "Whoever has it can read every stored file" in " ".join(dialog.text.split())
+        assert not shows_letters(dialog)
+        await dialog.press("s")
+        for line in REAL.text().splitlines()[1:]:
+            assert line.strip() in dialog.text
+        assert RecoverySheet.parse(scanned(dialog.text)) == REAL
+        await dialog.press("c")
+        assert dialog.app.answers == ["confirm"]
+
+
+@pytest.mark.parametrize(
+    ("glyphs", "size", "why"),
+    [(UNICODE, (80, 24), "too small for the QR code"), (ASCII, (120, 50), "'dfs-core recovery export sheet.png'")],
+)
+async def test_without_room_for_the_code_the_text_is_complete(glyphs, size, why):
+    async with shown(lambda: SheetDialog(read, glyphs), size) as dialog:
+        await dialog.press("s")
+        assert shows_letters(dialog)
+        assert "▀" not in dialog.text
+        assert why in " ".join(dialog.text.split())
+        assert "It is in a safe place" in dialog.text
+
+
+async def test_the_reason_is_shown_if_there_is_no_sheet():
+    why = mock.AsyncMock(return_value="this node lacks the secret of epoch 2")
+    async with shown(lambda: SheetDialog(why, UNICODE)) as dialog:
+        await dialog.press("s")
+        assert "this node lacks the secret of epoch 2" in dialog.text
+
+
+async def test_a_browser_can_only_confirm_it():
+    async with shown(lambda: SheetDialog(None, UNICODE)) as dialog:
+        await dialog.press("s")
+        assert "A browser does not get it" in dialog.text
+        assert "Show it here" not in dialog.text
+        await dialog.press("c")
+        assert dialog.app.answers == ["confirm"]

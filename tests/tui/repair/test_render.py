@@ -1,0 +1,91 @@
+"""How far healing is."""
+
+import pytest
+
+from dfs_core.client import Repair
+from dfs_tui.cluster.events import KeyStored, LocalNodesListed, NodeReported
+from dfs_tui.cluster.state import reduce
+from dfs_tui.cluster.types import ProcessState
+from dfs_tui.repair.render import AGAIN_S, WeakKeys, heal_line, histogram, limit_line, next_limit, outlook, weak_cells
+from dfs_tui.widgets.cells import ASCII, text_of
+from tests.tui.values import entry_of, replace
+from tests.tui.worlds import WALL_S, healthy, index_of, local, picture_of, report
+
+SHORT = replace(
+    report("n1"), copies_found=(1, 0, 30, 60, 9), under_chunks=31, repair=Repair(100, 31, 31 << 20, 1 << 20, 31.0)
+)
+
+
+def test_chunks_are_counted_by_copies_and_surplus_ones_are_not_shown():
+    lines = [text_of(line) for line in histogram(SHORT, ASCII, "", lambda _: 0)]
+    assert lines[0].endswith(" 69 chunks")
+    assert [line.split()[-1] for line in lines[1:]] == ["30", "0", "1"]
+    assert histogram(report("n1"), ASCII, "", lambda _: 0) == []
+
+
+def test_the_short_form_names_missing_copies_even_before_repair_starts():
+    assert "31 chunks short of copies" in text_of(heal_line(SHORT, ASCII))
+    busy = replace(SHORT, under_chunks=187_243, repair=Repair(187_243, 99_000, 128 << 30, 3 << 30, 200.0))
+    assert len(text_of(heal_line(busy, ASCII))) < 80
+    waiting = replace(SHORT, repair=Repair())
+    assert text_of(heal_line(waiting, ASCII)) == "! 31 chunks short of copies"
+    assert heal_line(report("n1"), ASCII) == ()
+
+
+MIB = 1 << 20
+
+
+@pytest.mark.parametrize(
+    ("limit", "step", "rate", "then"),
+    [
+        (80 * MIB, -1, 0, 64 * MIB),
+        (64 * MIB, -1, 0, 32 * MIB),
+        (80 * MIB, 1, 0, 128 * MIB),
+        (1024 * MIB, 1, 0, 0),
+        (0, 1, 0, 0),
+        (0, -1, 50.0 * MIB, 32 * MIB),
+        (0, -1, 0, 1024 * MIB),
+        (0, -1, 1000.0, MIB),
+        (MIB, -1, 0, MIB),
+        (1000, -1, 0, 1000),
+        (1000, 1, 0, MIB),
+    ],
+)
+def test_the_repair_limit_changes_by_powers_of_two(limit, step, rate, then):
+    assert next_limit(limit, step, rate) == then
+
+
+def test_the_repair_limit_names_no_key_where_none_works():
+    assert [text_of(line) for line in limit_line(0, changeable=False)] == ["max speed unlimited"]
+    assert limit_line(-1, changeable=True) == []
+
+
+def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
+    gone = LocalNodesListed((local("n1"), local("n2"), local("n3", ProcessState.KILLED)))
+    short = replace(report("n1", n3="down"), under_chunks=7)
+    view = reduce(reduce(healthy(), gone, 1.0), NodeReported("n1", short), 1.0)
+
+    def said(**changes: object) -> str:
+        return "".join(map(text_of, outlook(replace(picture_of(view), **changes))))
+
+    assert said() == "No node is free for more copies: S starts n3, a adds one"
+    assert said(changeable=False) == "No node is free for more copies: start n3 or add one"
+    enough = NodeReported("n1", replace(short, copies=2, repair=Repair(7, 7, 7 << 20, 1e6, 7.0), repair_limit=1 << 20))
+    assert said(view=reduce(view, enough, 2.0)) == "max speed 1.00 MiB/s a node  [ ] change"
+    assert outlook(picture_of(healthy())) == [], "there is nothing to limit"
+
+
+def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted():
+    index = index_of(*(entry_of(name, 1, 5, 0.0, copies) for name, copies in zip("abcd", (2, 1, 3, -1), strict=True)))
+    weakest, picture = WeakKeys(), picture_of(healthy(), index)
+    assert weakest.rows(picture) == ["b", "a"]
+    assert weakest.count == 2
+    index.apply([KeyStored(entry_of("b", 1, 5, 0.0, 3))], WALL_S)
+    assert weakest.rows(picture) == ["b", "a"], "the list is looked for once a second only"
+    assert weakest.rows(replace(picture, now=picture.now + AGAIN_S)) == ["a"]
+
+
+def test_a_row_shows_its_copies_and_when_it_will_be_complete():
+    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 1), 3, ASCII)["said"]) == "1 of 3"
+    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["said"]) == "+ whole"
+    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["key"]) == "\\x1b"

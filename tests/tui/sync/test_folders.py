@@ -1,0 +1,90 @@
+"""Folders: what this machine keeps the same, what waits for an answer, and two versions side by side."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dfs_core.client.sync_service import state as state_module
+from dfs_core.client.sync_service.config import NodeTarget, SyncedFolder, changing, listed, place
+from dfs_core.client.sync_service.state import FolderState, Pending, Question, write_state
+from dfs_core.local import folder_service
+from dfs_tui.cluster.connect import DEMO
+from dfs_tui.sync.render import stopped_text
+from dfs_tui.sync.tasks import reach_of
+from tests.tui.app_driver import dashboard
+
+ASKED = Question("/srv/letters", "is empty, as if a disk were not mounted", "remove 3 files from letters/", 3)
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """A machine with a runner, which does nothing."""
+    monkeypatch.setenv("DFS_HOME", str(tmp_path / "dfs"))
+    monkeypatch.setattr(state_module, "runner_pid", lambda _: 1)
+    monkeypatch.setattr(folder_service, "keep_running", lambda: "")
+    return tmp_path
+
+
+def keep(path: Path | str, **state: object) -> SyncedFolder:
+    made = SyncedFolder(Path(path).name, str(path), Path(path).name)
+    with changing() as folders:
+        folders.append(made)
+    write_state(FolderState(made.id, **state), place())
+    return made
+
+
+async def test_a_folder_that_waits_is_told_and_answered(drive):
+    keep("/srv/letters", state="waits", questions=(ASKED,))
+    await drive.until(lambda: "waits for your answer: 8 shows it" in drive.message)
+    await drive.press("8")
+    await drive.until(lambda: "/srv/letters: is empty" in drive.text)
+    await drive.press("enter")
+    assert "remove 3 files from letters/" in drive.text
+    await drive.press("B")
+    await drive.until(lambda: listed()[0].wish.act == "keep")
+    await drive.press("P")
+    await drive.until(lambda: listed()[0].paused)
+    await drive.until(lambda: "paused" in drive.text)
+
+
+async def test_what_is_pending_and_each_conflict_are_shown_with_both_versions_side_by_side(home):
+    copy = home / "letters/tea.conflict-20261224-180000-laptop.txt"
+    copy.parent.mkdir()
+    copy.write_text("tea\nmilk\nsugar\n")
+    (home / "letters/tea.txt").write_text("tea\nlemon\n")
+    waiting = (Pending("store", "large", 5 << 20),)
+    made = keep(home / "letters", state="same", pending=waiting)
+    async with dashboard() as drive:
+        await drive.press("8")
+        await drive.until(lambda: "large" in drive.text)
+        write_state(FolderState(made.id, "same", conflicts=(str(copy),), pending=waiting), place())
+        await drive.until(lambda: "1 conflict" in drive.text)
+        assert "5.00 MiB" in drive.text
+        await drive.press("enter", "enter")
+        await drive.until(lambda: "Keep the right one" in drive.text)
+        assert any("lemon" in line and "milk" in line for line in drive.text.splitlines())
+        await drive.press("2")
+        await drive.until(lambda: not copy.exists())
+    assert (home / "letters/tea.txt").read_text() == "tea\nmilk\nsugar\n"
+
+
+def test_a_new_folder_uses_the_cluster_on_screen(home, monkeypatch):
+    monkeypatch.delenv("DFS_DATA_DIR", raising=False)
+    assert reach_of("", "") == NodeTarget(), "any node of the local cluster"
+    assert reach_of("nas:7400", str(home)) == NodeTarget(connect="nas:7400", operator_dir=str(home))
+    assert reach_of(str(home), "") == NodeTarget(data_dir=str(home))
+    assert reach_of(str(home / "control.sock"), "") == NodeTarget(control=str(home / "control.sock"))
+    monkeypatch.setenv("DFS_DATA_DIR", str(home))
+    assert reach_of(str(home), "") == NodeTarget(), "this machine's own node is the usual one"
+
+
+def test_if_nothing_runs_the_key_that_starts_it_is_named():
+    assert stopped_text(changeable=True).endswith(": R starts it.")
+    assert "dfs-core folder resume" in stopped_text(changeable=False)
+
+
+async def test_no_folder_is_kept_the_same_with_the_demo(drive):
+    drive.app.clusters.known = {DEMO: lambda: drive.app.bridge.source}
+    await drive.press("8", "A")
+    assert "it is deleted when you leave" in drive.message

@@ -1,0 +1,120 @@
+"""Where a key's file is to be written."""
+
+import pytest
+from textual import events
+
+from dfs_core.client import IfExists
+from dfs_tui.transfers.retrieve_dialog import RetrieveDialog, flat_names, shared_folder
+from dfs_tui.transfers.state import RetrieveRequested
+from dfs_tui.widgets.cells import UNICODE
+from tests.tui.dialog_host import shown
+from tests.tui.values import entry_of
+
+ENTRY = entry_of("photos/\x1b[2Jbeach.raw", 1, 5 << 20, 0.0, 3)
+
+
+async def listed(folder):
+    return ("docs/", "downloads/") if folder == "/home/me/" else ()
+
+
+def dialog_of():
+    return RetrieveDialog([ENTRY], "/home/me/", listed, UNICODE)
+
+
+async def test_a_target_can_be_pasted_or_completed_and_is_never_empty():
+    async with shown(dialog_of) as dialog:
+        dialog.app.post_message(events.Paste("sub/\n"))
+        await dialog.sees("writes  /home/me/sub/")
+        await dialog.press("ctrl+u", "enter")
+        assert "a folder or a path" in dialog.text
+        assert dialog.app.answers == []
+        await dialog.write("/home/me/do")
+        await dialog.press("tab")
+        await dialog.sees("docs/")
+        assert "downloads/" in dialog.text
+        await dialog.write("w")
+        await dialog.press("tab")
+        await dialog.sees("writes  /home/me/downloads/")
+        await dialog.press("enter")
+        assert dialog.app.answers == [(RetrieveRequested(ENTRY.key, ENTRY.size, "/home/me/downloads/"),)]
+
+
+@pytest.mark.parametrize("text", ["/mnt/some disk/", "'/mnt/some disk/'", "/mnt/some\\ disk/"])
+async def test_a_whole_path_replaces_the_proposed_folder(text):
+    async with shown(dialog_of) as dialog:
+        dialog.app.post_message(events.Paste(text))
+        await dialog.sees("writes  /mnt/some disk/\\x1b")
+        await dialog.press("ctrl+u")
+        await dialog.write("/home/me//srv/a")
+        await dialog.press("enter")
+        assert dialog.app.answers == [(RetrieveRequested(ENTRY.key, ENTRY.size, "/srv/a"),)]
+
+
+MANY = [entry_of("photos/2024/a.raw", 1, 5 << 20, 0.0, 3), entry_of("photos/2025/x/b.raw", 2, 7 << 20, 0.0, 3)]
+
+
+async def test_several_keys_are_written_below_one_folder_with_their_subfolders():
+    async with shown(lambda: RetrieveDialog(MANY, "/home/me/", listed, UNICODE)) as dialog:
+        for text in ("Retrieve 2 keys", "12.0 MiB", "/home/me/ ..., one file for each key, in their own folders"):
+            assert text in dialog.text
+        await dialog.press("enter")
+        (requests,) = dialog.app.answers
+        assert [(request.key, request.place, request.base) for request in requests] == [
+            ("photos/2024/a.raw", "/home/me/2024/", "/home/me/"),
+            ("photos/2025/x/b.raw", "/home/me/2025/x/", "/home/me/"),
+        ]
+
+
+async def test_the_choices_for_existing_files_start_with_the_safe_one():
+    async with shown(dialog_of) as dialog:
+        assert "ctrl+t [number] skip  overwrite  the new file gets a number" in dialog.text
+        await dialog.press("ctrl+t")
+        assert "number [skip] overwrite  the existing file stays" in dialog.text
+        await dialog.press("ctrl+t")
+        assert f"skip [overwrite] {UNICODE.attention} the new file replaces it" in dialog.text
+        await dialog.press("ctrl+t")
+        assert "[number]" in dialog.text
+        assert "names only" not in dialog.text, "there is but one name"
+        await dialog.press("ctrl+n", "ctrl+t", "enter")
+        (requests,) = dialog.app.answers
+        assert [(request.place, request.if_exists) for request in requests] == [("/home/me/", IfExists.SKIP)]
+
+
+TWINS = [entry_of("a/x.raw", 1, 5, 0.0, 3), entry_of("b/x.raw", 1, 5, 0.0, 3), entry_of("b/y.raw", 1, 5, 0.0, 3)]
+
+
+@pytest.mark.parametrize(
+    ("keys", "names"),
+    [
+        (["ctrl+n"], ["x.raw", "x.raw", "y.raw"]),
+        (["ctrl+n", "ctrl+t"], ["x.raw", "x-2.raw", "y.raw"]),
+        (["ctrl+t", "ctrl+t", "ctrl+n"], ["x.raw", "x-2.raw", "y.raw"]),
+    ],
+)
+async def test_keys_written_without_folders_get_unique_names(keys, names):
+    async with shown(lambda: RetrieveDialog(TWINS, "/home/me/", listed, UNICODE)) as dialog:
+        await dialog.press(*keys)
+        assert "one file for each key, all in this folder" in dialog.text
+        assert "ctrl+n  keep folders [names only]" in dialog.text
+        await dialog.press("enter")
+        (requests,) = dialog.app.answers
+        assert [request.leaf for request in requests] == names
+        assert {(request.place, request.base) for request in requests} == {("/home/me/", "/home/me/")}
+
+
+def test_a_number_added_to_a_name_avoids_existing_names():
+    assert flat_names(["a/x", "b/x", "c/x-2", "d/x"]) == ["x", "x-2", "x-2-2", "x-3"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "shared"),
+    [
+        (["a/b/c", "a/b/d"], "a/b/"),
+        (["a/b/c", "a/d"], "a/"),
+        (["c", "a/d"], ""),
+        (["a/b"], "a/"),
+        (["ab/x", "ac/x"], ""),
+    ],
+)
+def test_the_common_prefix_of_the_keys_is_omitted_below_the_target(keys, shared):
+    assert shared_folder(keys) == shared

@@ -1,0 +1,92 @@
+"""Files are stored and retrieved from the keyboard."""
+
+import shutil
+import threading
+from pathlib import Path
+
+from dfs_tui.app.saved_state import SavedSettings, written
+from dfs_tui.transfers.actions import downloads
+from tests.tui.app_driver import dashboard, make_tree
+
+
+async def test_a_typed_path_is_completed_confirmed_and_stored(tmp_path, drive):
+    (tmp_path / "holiday.raw").write_bytes(b"x" * 60_000_000)
+    await drive.press("s")
+    await drive.type(f"{tmp_path}/hol")
+    await drive.press("tab")
+    await drive.sees("0/holiday.raw")
+    await drive.press("enter")
+    await drive.sees("57.2 MiB x 3 copies = 172 MiB")
+    await drive.press("enter")
+    await drive.pass_time(0.5)
+    await drive.sees("%")
+    assert "↑ holiday.raw" in drive.text
+    await drive.sees("✓ stored")
+    await drive.sees("Stored holiday.raw")
+    await drive.press("4", "slash")
+    await drive.type("holiday")
+    assert "holiday.raw" in drive.text.splitlines()[4]
+
+
+async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
+    folder = make_tree(tmp_path)
+    await drive.paste(str(folder))
+    await drive.sees("2 files")
+    await drive.press("enter")
+    await drive.sees("Stored pics/ (2 files)")
+    (folder / "new.raw").write_bytes(b"new")
+    await drive.paste(str(folder))
+    await drive.sees("2 keys exist: new versions if changed")
+    await drive.press("enter")
+    await drive.sees("Stored pics/ (3 files); 2 had the same content already")
+
+
+async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
+    state, folder = tmp_path / "state.json", tmp_path / "mine"
+    (tmp_path / "file").touch()
+    async with dashboard(state=state) as drive:
+        await drive.press("4", "r")
+        await drive.enter(f"{tmp_path}/file/", instead=True)
+        await drive.sees("was not retrieved")
+        assert (drive.app.preferences.remembered.place, drive.app.bridge.transfers) == ("", {}), "it was not used"
+        await drive.press("r")
+        await drive.enter(f"{folder}/back.raw", instead=True)
+        await drive.until(lambda: f"{folder}/" in state.read_text())
+    async with dashboard(state=state) as drive:
+        await drive.until(lambda: drive.app.transfers.downloads == f"{folder}/")
+        await drive.press("r")
+        assert "mine/" in drive.text
+    shutil.rmtree(folder)
+    folder.write_text("a file now")
+    async with dashboard(state=state) as drive:
+        await drive.sees("is no longer a folder")
+        assert drive.app.transfers.downloads == downloads()
+        assert drive.app.preferences.remembered.place == f"{folder}/", "it may be there again the next time"
+
+
+async def test_a_target_on_a_disk_that_hangs_does_not_block_the_dashboard(tmp_path, monkeypatch):
+    (tmp_path / "state.json").write_text(written(SavedSettings(place="/dead/mount/", flat=True)))
+    hangs = threading.Event()
+    monkeypatch.setattr(Path, "is_dir", lambda path: hangs.wait() if str(path) == "/dead/mount" else False)
+    async with dashboard(state=tmp_path / "state.json") as drive:
+        await drive.press("4", "r")
+        assert "Retrieve backups/" in drive.text
+        assert "/dead/mount" not in drive.text
+        hangs.set()
+
+
+async def test_storing_is_disabled_while_most_nodes_are_down():
+    async with dashboard(nodes=3) as drive:
+        for name in ("n1", "n2"):
+            drive.cluster.kill(name)
+        await drive.until(lambda: not drive.app.bridge.view.can_store)
+        await drive.press("s")
+        assert "Too few nodes answer each other" in drive.message
+        assert len(drive.app.screen_stack) == 1
+
+
+def test_files_are_retrieved_to_the_downloads_folder_if_it_exists(tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    assert downloads() == "~/"
+    (tmp_path / "Downloads").mkdir()
+    assert downloads() == "~/Downloads/"

@@ -1,0 +1,258 @@
+"""Storing and retrieving: turns, pauses, failures."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from dfs_core.client import (
+    Cancelled,
+    ChunkCorrupt,
+    ChunkNotFound,
+    DfsError,
+    FileUnusable,
+    IfExists,
+    IntegrityError,
+    KeyNotFound,
+    NoMajority,
+    NotEnoughCopies,
+    OutcomeUnknown,
+    PeerUnreachable,
+    Problem,
+    StoreFull,
+    VersionNotFound,
+)
+from dfs_core.client import Found as FoundFile
+from dfs_core.client.excludes import Excluded
+from dfs_core.client.folders.store import no_turn
+from dfs_tui.app.event_bridge import Bridge
+from dfs_tui.cluster.source import with_names
+from dfs_tui.cluster.types import TransferState
+from dfs_tui.transfers.progress import RETRIEVE, STORE, StoreTally, advised
+from dfs_tui.transfers.state import RetrieveRequested, StoreRequested
+from dfs_tui.transfers.tasks import PauseGate, PrioritySlots, retrieve_line, store_line
+from dfs_tui.transfers.upload_plan import Found, Scan, ToStore, plan
+from tests.tui.values import entry_of
+from tests.tui.worlds import HandClock, RealSource
+from tests.world import until
+
+
+def test_a_transfer_is_described_as_its_command():
+    one = StoreRequested(plan(Scan(("/d/a b",), (Found("/d/a b", "a b", 1),)), "x/y", ()), "/d/a b")
+    assert store_line(one) == "dfs-core store '/d/a b' --key x/y"
+    home = str(Path.home())
+    scan = Scan((home,), (Found("/d/1", "d/1", 1), Found("/d/2", "d/2", 1)))
+    many = StoreRequested(plan(scan, "", ()), f"{home}/d")
+    assert store_line(many) == "dfs-core store -r ~/d"
+    some = StoreRequested(plan(scan, "x/", ()), f"{home}/d", "x/", Excluded(("*.tmp", "!a b"), caches=True))
+    assert store_line(some) == "dfs-core store -r ~/d --prefix x --exclude '*.tmp' --exclude '!a b' --exclude-caches"
+    assert retrieve_line(RetrieveRequested("a b", 1, "/x/")) == "dfs-core retrieve 'a b' -o /x/ --if-exists number"
+    older = RetrieveRequested("a", 1, "/x", version=4, if_exists=IfExists.REPLACE)
+    assert retrieve_line(older) == "dfs-core retrieve a -o /x --version 4 --if-exists replace"
+
+
+async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
+    bridge, out = Bridge(RealSource(world.client), HandClock()), tmp_path / "x.md"
+    await world.put("x.md", data=b"hello")
+    out.write_text("mine")
+    for if_exists, written, state in (
+        (IfExists.NUMBER, tmp_path / "x-2.md", TransferState.DONE),
+        (IfExists.SKIP, out, TransferState.SKIPPED),
+        (IfExists.REPLACE, out, TransferState.DONE),
+    ):
+        assert out.read_text() == "mine"
+        wanted = RetrieveRequested(world.key("x.md"), 5, f"{tmp_path}/", if_exists=if_exists)
+        assert await bridge.own.retrieve(wanted) == str(written)
+        bridge.pump()
+        assert [*bridge.transfers.values()][-1].state is state
+    assert out.read_text() == (tmp_path / "x-2.md").read_text() == "hello"
+    assert [*bridge.log.lines.values()][-1].text.endswith("replacing what was there")
+
+
+async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, tmp_path):
+    await world.put("pics/a", "pics/sub/b", data=b"hello")
+    await world.put("pics/large", data=bytes(9 << 20))
+    bridge = Bridge(RealSource(world.client), HandClock(), read_only=True)
+    keys = frozenset(world.key(name) for name in ("pics/a", "pics/sub/b", "pics/large"))
+    assert await bridge.own.retrieve(RetrieveRequested(world.key("pics/"), 10, f"{tmp_path}/", keys=keys))
+    assert (tmp_path / "pics/sub/b").read_bytes() == b"hello"
+    assert (tmp_path / "pics/large").stat().st_size == 9 << 20
+    bridge.pump()
+    (done,) = bridge.transfers.values()
+    assert (done.state, done.files_done) == (TransferState.DONE, 3)
+
+
+async def test_a_folder_that_cannot_be_retrieved_whole_names_the_file_that_is_missing(world, tmp_path):
+    await world.put("pics/a", "pics/b", "pics/c")
+    (tmp_path / "pics" / "b" / "in the way").mkdir(parents=True)
+    bridge = Bridge(RealSource(world.client), HandClock())
+    assert not await bridge.own.retrieve(
+        RetrieveRequested(world.key("pics/"), 3, f"{tmp_path}/", if_exists=IfExists.REPLACE)
+    )
+    bridge.pump()
+    said = [*bridge.log.lines.values()][-1].text
+    assert f"pics/ is not complete: 2 of 3 files were retrieved. {world.key('pics/b')}: " in said
+
+
+async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tmp_path):
+    bridge = Bridge(RealSource(world.client), HandClock())
+    assert not await bridge.own.retrieve(RetrieveRequested("nothing", 5, f"{tmp_path}/"))
+    bridge.pump()
+    (failed,) = bridge.transfers.values()
+    assert failed.text.startswith("no such key: 'nothing'")
+    assert failed.text.endswith("It was removed meanwhile. Nothing was written")
+
+
+FILES = [ToStore(f"/d/{name}", name, 10) for name in "abcd"]
+
+
+def test_a_tally_counts_files_and_never_goes_back():
+    told: list[tuple[int, int, int]] = []
+    tally = StoreTally(FILES, [ToStore("/d", "folder", 0)], lambda *through: told.append(through), no_turn, {})
+    assert len(tally.begin()) == 5
+    tally.moved(10)
+    tally.stored(FoundFile("/d/a", "a", Path("/").stat()), entry_of("a", 1, 10, 0.0))
+    tally.moved(7)
+    tally.failed(Problem("/d/c", DfsError("unreadable"), "c"))
+    assert tally.failures == {"c": "unreadable"}
+    assert len(tally.begin()) == 4  # a pause, or a lost link: what was in the middle is counted again
+    assert tally.failures == {}
+    tally.moved(5)
+    assert told[-1] == (17, 1, 10)
+    tally.moved(5)
+    tally.unchanged(FoundFile("/d/b", "b", Path("/").stat()), entry_of("b", 1, 10, 0.0))
+    assert told[-1] == (20, 2, 20)
+    assert tally.left() == FILES[2:]
+    assert tally.same == {"b"}
+
+
+async def test_a_paused_transfer_lets_others_run():
+    turns, gate, end, begun = PrioritySlots(1), PauseGate(), asyncio.Event(), asyncio.Event()
+
+    async def move() -> None:
+        async with turns.turn(lambda: 0):
+            begun.set()
+            await end.wait()
+
+    running = asyncio.create_task(gate.run_unpaused(move))
+    await begun.wait()
+    gate.pause()
+    async with asyncio.timeout(5), turns.turn(lambda: 0):
+        assert not running.done()
+    gate.resume()
+    end.set()
+    async with asyncio.timeout(5):
+        await running
+
+
+async def test_a_paused_transfer_can_be_cancelled():
+    gate = PauseGate()
+    gate.pause()
+
+    async def act() -> None:
+        raise AssertionError("nothing begins while paused")
+
+    running = asyncio.create_task(gate.run_unpaused(act))
+    await asyncio.sleep(0)
+    running.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await running
+
+
+async def test_a_transfer_resumed_before_its_pause_took_effect_is_restarted():
+    gate, begun, end = PauseGate(), list[int](), asyncio.Event()
+
+    async def act() -> None:
+        begun.append(1)
+        await end.wait()
+
+    running = asyncio.create_task(gate.run_unpaused(act))
+    await until(lambda: len(begun) == 1)
+    gate.pause()
+    gate.resume()
+    end.set()
+    await running
+    assert len(begun) == 2
+
+
+class Waiters:
+    """Things that wait for a turn, and each keep theirs until they are told to end."""
+
+    def __init__(self, at_once: int) -> None:
+        self.turns = PrioritySlots(at_once)
+        self.ranks: dict[str, int] = {}
+        self.had: list[str] = []
+        self.ends: dict[str, asyncio.Event] = {}
+        self.tasks: dict[str, asyncio.Task[None]] = {}
+
+    async def come(self, *names: str) -> None:
+        for name in names:
+            self.ends[name] = asyncio.Event()
+            self.tasks[name] = asyncio.create_task(self._wait(name))
+        for _ in range(3):
+            await asyncio.sleep(0)
+
+    async def _wait(self, name: str) -> None:
+        async with self.turns.turn(lambda: self.ranks.get(name, 0)):
+            self.had.append(name)
+            await self.ends[name].wait()
+
+    async def end(self, name: str) -> None:
+        self.ends[name].set()
+        before = len(self.had)
+        await until(lambda: self.tasks[name].done() and len(self.had) > before)
+
+
+async def test_a_priority_given_while_waiting_decides_the_next_transfer_and_else_their_order():
+    waiters = Waiters(1)
+    await waiters.come("a", "b", "c", "d", "e")
+    waiters.ranks |= {"d": 1, "b": -1}
+    assert waiters.had == ["a"], "what has its turn keeps it"
+    for name in "adce":
+        await waiters.end(name)
+    assert waiters.had == ["a", "d", "c", "e", "b"]
+
+
+async def test_a_cancelled_waiting_transfer_takes_no_turn():
+    waiters = Waiters(1)
+    await waiters.come("a", "b", "c")
+    waiters.tasks["b"].cancel()
+    await waiters.end("a")
+    assert waiters.had == ["a", "c"]
+
+
+async def test_the_turn_of_a_transfer_cancelled_at_that_moment_goes_to_the_next():
+    waiters = Waiters(1)
+    async with waiters.turns.turn(lambda: 0):
+        await waiters.come("b", "c")
+    waiters.tasks["b"].cancel()  # it was given the turn just now, and does not know yet
+    await until(lambda: waiters.had == ["c"])
+    assert waiters.tasks["b"].cancelled()
+
+
+ID, CHUNK = "ab" * 32, "cd" * 32
+
+
+@pytest.mark.parametrize(
+    ("advice", "error", "said"),
+    [
+        (STORE, NotEnoughCopies(2, 1, {ID: "its disk is full"}), ("1 of 2", "n2: its disk", "What arrived is kept")),
+        (STORE, NoMajority([ID]), ("unreachable: n2", "R sends only what is missing")),
+        (STORE, StoreFull("/data is full"), ("/data is full", "R sends")),
+        (STORE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R sends")),
+        (STORE, FileUnusable("/a.raw", "Permission denied"), ("/a.raw: Permission denied", "fix the cause")),
+        (STORE, OutcomeUnknown("00ff"), ("not known", "Look for it in Keys")),
+        (STORE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
+        (RETRIEVE, KeyNotFound("a"), ("'a'", "removed meanwhile", "Nothing was written")),
+        (RETRIEVE, VersionNotFound("a", 3), ("no version 3", "h shows")),
+        (RETRIEVE, ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"), (CHUNK[:12], "damaged", "(n2)", "Nothing was")),
+        (RETRIEVE, ChunkNotFound(CHUNK), (CHUNK[:12], "held by no node", "h has older versions")),
+        (RETRIEVE, IntegrityError("it does not hash to b3"), ("does not hash", "R retrieves it again")),
+        (RETRIEVE, FileUnusable("/dl", "Read-only file system"), ("/dl: Read-only", "r for another place")),
+        (RETRIEVE, PeerUnreachable(ID, f"chunk {CHUNK[:12]} is on no reachable node"), ("n2", "What arrived is kept")),
+    ],
+)
+def test_a_failure_names_node_and_chunk_briefly_and_says_what_to_do(advice, error, said):
+    text = advised(error, with_names(str(error), {ID: "n2"}), advice)
+    assert all(words in text for words in said), text
+    assert CHUNK not in text

@@ -1,0 +1,83 @@
+"""Bars that do not lie at their ends."""
+
+import pytest
+from rich.cells import cell_len
+
+from dfs_tui.widgets import charts
+from dfs_tui.widgets.cells import ASCII, UNICODE, text_of
+from dfs_tui.widgets.charts import graph_lines
+
+
+@pytest.mark.parametrize(
+    ("share", "drawn"),
+    [
+        (-1, "----------"),
+        (0, "----------"),
+        (0.001, "#---------"),
+        (0.5, "#####-----"),
+        (0.999, "#########-"),
+        (1, "##########"),
+        (7, "##########"),
+    ],
+)
+def test_a_bar_shows_any_progress_and_is_full_only_at_the_end(share, drawn):
+    assert text_of(charts.bar(share, 10, ASCII)) == drawn
+
+
+@pytest.mark.parametrize(
+    ("shares", "drawn"),
+    [
+        ((0, 0, 0), "----------"),
+        ((0, 0, 0.01), ">---------"),
+        ((0.19, 0.49, 0.5), "#===>-----"),
+        ((0.999, 0.999, 0.999), "#########-"),
+        ((0.8, 0.2, 0.9), "########>-"),
+        ((1, 1, 0.5), "#####-----"),
+        ((1, 1, 1), "##########"),
+    ],
+)
+def test_an_upper_layer_is_never_longer_than_the_one_below(shares, drawn):
+    signs = ("#", "=", ">")
+    layered = [(share, sign, "") for share, sign in zip(shares, signs, strict=True)]
+    assert text_of(charts.layers(layered, 10, ASCII)) == drawn
+
+
+@pytest.mark.parametrize(
+    ("found", "wanted", "drawn", "tone"),
+    [
+        (3, 3, "●●●", "good"),
+        (2, 3, "●●○", "warn"),
+        (0, 3, "○○○", "bad"),
+        (4, 3, "●●●+1", "good"),
+        (6, 7, "6/7", "warn"),
+        (-1, 3, "? of 3", "dim"),
+    ],
+)
+def test_copies_are_dots_and_missing_ones_hollow(found, wanted, drawn, tone):
+    spans = charts.copies(found, wanted, UNICODE)
+    assert text_of(spans) == drawn
+    assert spans[0][1] == tone
+
+
+def test_a_sparkline_has_the_given_width_and_ends_with_the_newest_value():
+    drawn = charts.sparks([0.0, 4.0], 5, UNICODE)
+    assert len(drawn) == 5
+    assert drawn[-1] == UNICODE.sparks[-1]
+    assert charts.sparks([], 3, UNICODE) == UNICODE.sparks[0] * 3
+
+
+@pytest.mark.parametrize("glyphs", [UNICODE, ASCII])
+@pytest.mark.parametrize(("width", "height"), [(20, 2), (64, 6), (110, 9)])
+def test_every_line_is_as_wide_as_the_graph(glyphs, width, height):
+    lines = graph_lines([1e6, 5e6, 9e6], [2e6], width, height, glyphs, ("accent", "good"))
+    assert [cell_len(text_of(line)) for line in lines] == [width] * height
+    assert glyphs is UNICODE or all(text_of(line).isascii() for line in lines)
+
+
+def test_the_two_curves_grow_from_the_middle_and_without_data_there_are_none():
+    lines = [text_of(line)[9:] for line in graph_lines([8e6], [8e6], 12, 4, UNICODE, ("", ""))]
+    assert lines[1].strip()
+    assert lines[2].strip()
+    small = [text_of(line)[9:] for line in graph_lines([8e6, 1.0], [8e6, 1.0], 12, 6, UNICODE, ("", ""))]
+    assert small[2].strip(), "something that moves is seen, however little"
+    assert all(not text_of(line)[9:].strip() for line in graph_lines([], [], 30, 4, UNICODE, ("", "")))

@@ -1,0 +1,30 @@
+"""What all dialogs share."""
+
+from rich.style import Style as RichStyle
+from textual.color import Color
+
+from dfs_tui.widgets.cells import text_of
+from dfs_tui.widgets.dialog import LINE_WIDTH, Dialog, darker
+from tests.tui.app_driver import dashboard
+
+
+def test_many_buttons_move_closer_together_to_fit():
+    choices = [("enter", "Store"), ("tab", "complete"), ("ctrl+l", "Edit list"), ("ctrl+x", "Except")]
+    assert len(text_of(Dialog.buttons([*choices, ("esc", "Cancel")]))) <= LINE_WIDTH
+
+
+async def test_without_colours_the_screen_below_stays_readable(monkeypatch):
+    monkeypatch.setenv("NO_COLOR", "1")
+    async with dashboard() as drive:
+        await drive.press("T")
+        assert "NO_COLOR is set" in drive.message
+        assert drive.app.theme == "ansi-dark"
+        await drive.press("K")
+        assert "SIGKILL" in drive.text
+        assert "HEALTHY" in drive.text.splitlines()[0], "the terminal's own colours mix with nothing"
+
+
+def test_without_colours_the_screen_below_is_faint():
+    look = darker(RichStyle(bold=True), Color(0, 0, 0, 0))
+    assert look.dim
+    assert look.bold

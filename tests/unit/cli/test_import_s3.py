@@ -1,0 +1,94 @@
+"""`dfs-core import`, repeated after both sides were changed."""
+
+import time
+
+import pytest
+
+from dfs_core.store import object_url
+from tests.support.object_service import serving
+
+
+async def versions(client):
+    return {entry.key: entry.version async for entry in client.keys("f/")}
+
+
+@pytest.fixture
+def import_from(at, monkeypatch):
+    """`await import_from(service, "s3://bucket")` runs the command."""
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+
+    def run(service, source, *options):
+        return at("import", source, "f", "--endpoint", f"http://127.0.0.1:{service.server_port}", *options)
+
+    return run
+
+
+async def test_a_repeated_import_copies_what_was_changed_there_and_not_here(import_from, world):
+    here = world.client
+    with serving() as there:
+        for key in ("same", "changed there", "changed here", "deleted", "replaced by another"):
+            there.objects[key] = b"old"
+        assert (await import_from(there, "s3://bucket")).code == 0
+        await here.store("f/changed here", b"")
+        await here.store("f/own", b"")
+        await here.remove("f/deleted")
+        await here.copy("f/same", "f/replaced by another")
+        for key in ("changed there", "changed here", "replaced by another", "own", "new"):
+            there.objects[key] = b"newer"
+        before = await versions(here)
+        ended = await import_from(there, "s3://bucket")
+        assert ended.code == 0
+        after = await versions(here)
+        assert dict(after.items() - before.items()).keys() == {"f/changed there", "f/new"}
+        assert "2 copied (10 B), 1 were here already, 4 stay as they are here" in ended.out
+        assert "deleted: was deleted here" in ended.err
+        assert (await import_from(there, "s3://bucket", "--replace")).code == 0
+        replaced = dict((await versions(here)).items() - after.items())
+        assert replaced.keys() == {"f/changed here", "f/deleted", "f/own", "f/replaced by another"}
+
+
+async def test_an_object_may_take_longer_than_a_chunk(import_from, world, monkeypatch):
+    monkeypatch.setattr(object_url, "UPLOAD_S", 0.05)
+
+    def take_long(request):
+        if request.key == "video":
+            time.sleep(0.2)
+
+    with serving() as service:
+        service.objects["video"], service.rule = b"long", take_long
+        assert (await import_from(service, "s3://bucket")).code == 0
+    assert await world.client.retrieve("f/video") == b"long"
+
+
+async def test_folders_that_a_console_has_created_are_imported_once(import_from, world):
+    with serving() as service:
+        service.objects.update({"vault/": b"", "vault/2024/": b"", "vault/empty": b"", "vault/x": b"x"})
+        for copied in (3, 0):
+            ended = await import_from(service, "s3://bucket/vault")
+            assert ended.code == 0 and f"{copied} copied" in ended.out
+    stored = (await world.client.page_keys("f/", folders=True)).entries
+    names = {entry.key for entry in stored}
+    assert names == {"f/2024/\u201bfolder", "f/empty", "f/x"}, "f/\u201bfolder has the settings of the bucket f"
+
+
+async def test_what_cannot_come_is_named_before_anything_is_copied(import_from, world):
+    with serving() as service:
+        service.objects.update({"a//b": b"", "tab\tx": b"", **{f"old/{number}": b"x" for number in range(3)}})
+        service.archived = "old/"
+        ended = await import_from(service, "s3://bucket")
+    assert ended.code == 1 and "3 objects cannot come: archived there" in ended.err
+    assert {entry.key async for entry in world.client.keys("f/")} == {"f/a/.‛/b", "f/tab\tx"}
+
+
+async def test_the_service_is_asked_for_the_region_of_the_bucket(import_from):
+    """Amazon refuses requests that are signed for another one."""
+    asked: list[str] = []
+
+    def note(request):
+        asked.append(f"{request.headers['Authorization']} {request.path}")
+
+    with serving() as service:
+        service.objects["a"], service.headers, service.rule = b"x", {"x-amz-bucket-region": "eu-central-1"}, note
+        assert (await import_from(service, "s3://bucket")).code == 0
+    assert len(asked) > 2 and all("eu-central-1" in line for line in asked[1:])

@@ -1,0 +1,66 @@
+"""What transcripts do not show of lost, verify and workers."""
+
+import json
+import unicodedata
+
+import pytest
+
+from dfs_core.cli.commands.maintenance import repair_in_words
+from dfs_core.client import FileMended, HealthItem, KeyVerified, Repair
+from dfs_core.encoding.admin_messages import GiveUpVersions, ItemsListed, ListItems, MendFile, SetWorker, VerifyKey
+
+from .states import losses
+
+
+def test_without_progress_there_is_no_estimate():
+    assert repair_in_words(Repair(2, 1, 10)) == "1 of 2 copies made, 10 B left, 0 B/s"
+
+
+@pytest.mark.parametrize(
+    ("damaged", "missing", "unreachable", "lost", "code"),
+    [(0, 0, 0, 0, 0), (1, 0, 0, 0, 1), (0, 2, 0, 0, 1), (0, 0, 4, 0, 1), (3, 0, 0, 1, 4)],
+)
+async def test_verify_sets_the_exit_code(at, world, damaged, missing, unreachable, lost, code):
+    world.answers[VerifyKey] = KeyVerified("tea", 1, 4, 12, damaged, missing, unreachable, lost)
+    assert (await at("verify", "tea")).code == code
+
+
+async def test_lost_finds_what_is_below_a_folder_and_refuses_unknown_keys(at, world):
+    """Otherwise a typing error would look like good news."""
+    lost: ItemsListed = (await losses(world))[ListItems]
+    book = HealthItem(unicodedata.normalize("NFD", "Bücher/x"), 7, 9, 1, 1, 0, 1)
+    world.answers[ListItems] = ItemsListed([book, *lost.items], "", 0, 3)
+    for key in ("b", "c/whole"):
+        await world.client.store(key, b"whole")
+    for known in ("b", "c", "c/"):
+        assert (await at("lost", known))[:2] == (0, "no chunk is known to be lost\n")
+    composed = unicodedata.normalize("NFC", "Bücher/x")
+    for typed, lines in (("photos/", 2), ("photos/a.jpg", 2), ("Bücher", 1), (composed, 1)):
+        ended = await at("lost", typed, "--json")
+        assert (ended.code, ended.out.count("\n")) == (1, lines), typed
+    for wrong in (["photos/a.jp"], ["photos", "B"]):
+        ended = await at("lost", *wrong, "--give-up", "--yes")
+        assert (ended.code, ended.out) == (3, "")
+    assert world.asked(GiveUpVersions) == []
+
+
+@pytest.mark.parametrize(("missing", "code"), [(0, 0), (2, 1)])
+async def test_mending_sends_the_original_for_the_named_version(at, world, tmp_path, missing, code):
+    (tmp_path / "tea").write_bytes(b"tea")
+    world.answers[MendFile] = FileMended("tea", 4, 3, 1, missing)
+    ended = await at("lost", "tea", "--from", str(tmp_path / "tea"), "--version", "4")
+    assert (ended.code, world.asked(MendFile)) == (code, [MendFile("tea", 4)])
+    assert "1 chunk restored" in ended.out
+    assert ("2 chunks still missing" in ended.err) == bool(missing)
+
+
+async def test_one_worker_or_all_can_be_paused_and_slowed(own_at, own_world):
+    async def told(*words: str) -> list[dict[str, object]]:
+        return [json.loads(line) for line in (await own_at("workers", *words, "--json")).out.splitlines()]
+
+    (slowed,) = await told("pace", "resync", "2.5")
+    assert (slowed["name"], slowed["pace"], slowed["paused"]) == ("resync", 2.5, False)
+    assert own_world.asked(SetWorker) == [SetWorker("resync", "pace", 2.5)]
+    assert {one["paused"] for one in await told("pause", "all")} == {True}
+    await told("resume", "scrub")
+    assert [one["name"] for one in await told() if not one["paused"]] == ["scrub"]

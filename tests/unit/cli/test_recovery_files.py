@@ -1,0 +1,257 @@
+"""`recovery files` with the folder of a vault that is made here, so that its snapshots can also be forged."""
+
+import json
+import os
+import shlex
+from datetime import datetime
+from random import Random
+
+import apsw
+import msgspec
+import pytest
+from blake3 import blake3
+
+from dfs_core.catalog.apply import Applier
+from dfs_core.catalog.snapshot import write_snapshot
+from dfs_core.crypto.recovery import RecoverySheet, seal_root
+from dfs_core.crypto.seal import seal, seal_manifest_part
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.commands import Commit, Found, Remove, encode_batch, encode_command
+from dfs_core.encoding.peer_messages import MemberRecord
+from dfs_core.model.chunking import padded_size
+from dfs_core.model.ids import Address, ClusterId, VersionId
+from dfs_core.model.manifest import ChunkRef, Head, Page, encode_head, encode_page
+from dfs_core.model.raft_types import COMMAND, LogEntry
+from dfs_core.replication.workers.catalog_snapshots import Root
+from dfs_core.server.recovery import vault_snapshots
+
+from ..client.conftest import on_disk as contents
+
+CHUNK = 1 << 16
+MINUTE_S = 60
+BEGAN_S = 1_790_000_000
+
+
+class Vault:
+    """A cluster's catalog and the folder of its vault."""
+
+    def __init__(self, tmp_path):
+        self.random = Random(22)
+        self.sheet = RecoverySheet(ClusterId(bytes(16)), ClusterSecrets.generate(self.random.randbytes))
+        self.folder = tmp_path / "vault"
+        (self.folder / "chunks").mkdir(parents=True)
+        (tmp_path / "sheet.txt").write_text(self.sheet.text())
+        self.arguments = (str(tmp_path / "sheet.txt"), "--from", str(self.folder))
+        self.path = tmp_path / "catalog.sqlite"
+        self.applier = Applier(self.path)
+        self.index = self.number = 0
+        founder = MemberRecord(bytes(32), b"certificate", "full", "", 0, "joined", [])
+        self._apply(Found(bytes(16), self.sheet.cluster.digest, founder, 1, CHUNK))
+
+    def put(self, data: bytes, at_s: int) -> Address:
+        address = Address.of(data)
+        path = self.folder / "chunks" / str(address)[:3] / str(address)
+        path.parent.mkdir(exist_ok=True)
+        if not path.exists():
+            path.write_bytes(data)
+            os.utime(path, (at_s, at_s))
+        return address
+
+    def chunks_of(self, data: bytes, at_s: int) -> list[ChunkRef]:
+        refs = []
+        for start in range(0, len(data), CHUNK):
+            part = data[start : start + CHUNK]
+            plain = part.ljust(padded_size(len(part)), b"\0")
+            sealed = seal(plain, secrets=self.sheet.secrets, epoch=1, cluster_id=self.sheet.cluster)
+            refs.append(ChunkRef(self.put(bytes(sealed.data), at_s).digest, sealed.secret, len(part)))
+        return refs
+
+    def _apply(self, command):
+        self.index += 1
+        (done,) = self.applier.apply([LogEntry(self.index, 1, COMMAND, encode_batch(0, [encode_command(command)]))])
+        assert not done.outcome.reason, done.outcome
+
+    def store(self, files):
+        """Small files, which the catalog contains."""
+        for key, data in files.items():
+            version = self.random.randbytes(16)
+            content = encode_head(Head(CHUNK, len(data), blake3(data).digest(), data))
+            place = {"cluster_id": self.sheet.cluster, "key": key, "version_id": VersionId(version), "part": 0}
+            head = seal_manifest_part(content, secrets=self.sheet.secrets, epoch=1, **place)
+            facts = len(data), 10**18, 0o644, self.random.randbytes(32)
+            self._apply(Commit(version, version, key, *facts, head, [], 0, 0, bytes(32), BEGAN_S * 1000))
+
+    def remove(self, *keys: str) -> None:
+        for key in keys:
+            self._apply(Remove(self.random.randbytes(16), key, BEGAN_S * 1000, True))
+
+    def snapshot(self, minute, forge="", **lies):
+        """The state of the catalog, which reaches the vault in this minute. `forge`: SQL run on it before."""
+        self.number += 1
+        copy, at_s = self.path.with_name("copy.sqlite"), BEGAN_S + MINUTE_S * minute
+        write_snapshot(self.path, copy)
+        if forge:
+            connection = apsw.Connection(str(copy))  # which also writes the checksums of pages
+            connection.execute(forge)
+            connection.close()
+        data = copy.read_bytes()
+        refs = self.chunks_of(data, at_s)
+        page = (b"".join(ref.address for ref in refs), encode_page(Page(1, tuple(refs))))
+        fields = {"size": len(data), "hash": blake3(data).digest(), "epoch": 1, "pages": [page], "taken_ms": 1} | lies
+        root = Root(format=1, taken_at=self.index, term=1, chunk_bytes=CHUNK, **fields)
+        secrets, cluster = self.sheet.secrets, self.sheet.cluster
+        self.put(
+            seal_root(msgspec.msgpack.encode(root), secrets=secrets, epoch=1, cluster=cluster, number=self.number), at_s
+        )
+
+
+@pytest.fixture
+def vault(tmp_path):
+    return Vault(tmp_path)
+
+
+def states(run, vault):
+    ended = run("recovery", "files", *vault.arguments, "--json")
+    assert ended.code == 0, ended.err
+    return [json.loads(line) for line in ended.out.splitlines()]
+
+
+def minute_of(state):
+    return (state["since_ms"] // 1000 - BEGAN_S) // MINUTE_S
+
+
+def test_the_command_that_the_listing_ends_with_returns_the_files_before_the_theft(run, vault, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    files = {f"fam/{number}": b"%d" % number for number in range(20)} | {"letter.txt": b"dear"}
+    vault.store(files)
+    vault.snapshot(1)
+    vault.remove(*(key for key in files if key.startswith("fam/")))
+    vault.snapshot(2)
+    before = contents(vault.folder)
+    listed = run("recovery", "files", *vault.arguments)
+    assert "20 removed  <- look here" in listed.out
+    command = listed.out.splitlines()[-1]
+    name, *words = shlex.split(command)
+    assert name == "dfs-core"
+    done = run(*words)
+    assert done.code == 0, done.err
+    assert contents(tmp_path / "back") == files
+    assert contents(vault.folder) == before, "nothing was changed at the source"
+
+
+def test_the_moment_decides_what_comes_back_and_nothing_is_overwritten(run, vault, tmp_path):
+    vault.store({"a": b"first", "d/b": b"b"})
+    vault.snapshot(1)
+    vault.store({"a": b"second"})
+    vault.snapshot(2)
+    for minute, content in ((1, b"first"), (2, b"second"), (3, b"second")):
+        to = tmp_path / f"to{minute}"
+        moment = f"{datetime.fromtimestamp(BEGAN_S + MINUTE_S * minute):%Y-%m-%d %H:%M:%S}"
+        assert run("recovery", "files", *vault.arguments, "--at", moment, "--to", str(to)).code == 0
+        assert contents(to) == {"a": content, "d/b": b"b"}
+    again = run("recovery", "files", *vault.arguments, "--at", moment, "--to", str(tmp_path / "to1"))
+    assert again.code == 5 and "not overwritten" in again.err
+    assert (tmp_path / "to1" / "a").read_bytes() == b"first"
+
+
+def test_one_folder_and_one_file_of_many_can_be_chosen(run, vault, tmp_path):
+    vault.store({"photos/2024/a": b"a", "photos/2025/b": b"b", "letters/c": b"c", "letters/d": b"d"})
+    vault.snapshot(1)
+    chosen = ("--at", "1s", "--only", "photos/2024", "--only", "letters/d")
+    shown = run("recovery", "files", *vault.arguments, "--at", "1s")
+    assert "photos/" in shown.out and "--only KEY" in shown.err
+    assert run("recovery", "files", *vault.arguments, *chosen, "--to", str(tmp_path / "to")).code == 0
+    assert contents(tmp_path / "to") == {"photos/2024/a": b"a", "letters/d": b"d"}
+    missing = run("recovery", "files", *vault.arguments, "--at", "1s", "--only", "nothing", "--to", str(tmp_path / "x"))
+    assert missing.code == 3 and "'nothing'" in missing.err
+
+
+def test_among_many_states_both_sides_of_the_cliff_are_listed(run, vault):
+    files = {f"file {number}": b"x" for number in range(30)}
+    vault.store(files)
+    for minute in range(1, 71):
+        if minute == 37:  # as ransomware does: all is still there, with other content
+            vault.store(dict.fromkeys(files, b"y"))
+        vault.store({"diary": b"%d" % minute})
+        vault.snapshot(minute)
+    found = states(run, vault)
+    assert len(found) < 30
+    (at,) = [place for place, state in enumerate(found) if state["cliff"]]
+    assert [minute_of(state) for state in found[at - 1 : at + 1]] == [36, 37]
+    assert (found[at]["changed"], minute_of(found[-1])) == (31, 70)
+
+
+FORGED = {
+    "a trigger": "CREATE TRIGGER harm AFTER INSERT ON current BEGIN DELETE FROM version; END",
+    "a view instead of a table": "DROP TABLE current; CREATE VIEW current AS SELECT key, number FROM version",
+    "an index with an expression": "CREATE INDEX slow ON version (length(hex(zeroblob(size))))",
+    "a table of its own": "CREATE TABLE more (one INTEGER)",
+}
+
+
+@pytest.mark.parametrize("forge", FORGED.values(), ids=FORGED)
+def test_a_forged_catalog_is_passed_over(run, vault, tmp_path, forge):
+    vault.store({"a": b"a"})
+    vault.snapshot(1)
+    vault.snapshot(2, forge=forge)
+    assert [minute_of(state) for state in states(run, vault)] == [1]
+    done = run("recovery", "files", *vault.arguments, "--at", "1s", "--to", str(tmp_path / "to"))
+    assert done.code == 0 and "not usable: snapshot 2: it contains something that dfs never creates" in done.err
+    assert contents(tmp_path / "to") == {"a": b"a"}
+
+
+def test_false_snapshots_hide_no_state_and_do_not_fill_the_disk(run, vault, monkeypatch):
+    monkeypatch.setattr(vault_snapshots, "NUMBERS_MAX", 4_000)
+    vault.store({"a": b"a"})
+    vault.number = 2_000  # the vault is young, the cluster old
+    vault.snapshot(1)
+    for number in range(10):
+        vault.put(b"dfsN1\0\0\0\1" + vault.random.randbytes(100 + number), BEGAN_S + 90)
+    vault.put(b"dfsN1", BEGAN_S + 90)
+    vault.number = 2**40
+    vault.snapshot(2)
+    vault.number = 2_100  # it was away for a while
+    vault.snapshot(3)
+    for minute, size in ((4, 1000), (5, 1 << 60)):
+        vault.snapshot(minute, size=size)
+    assert [minute_of(state) for state in states(run, vault)] == [1, 3]
+
+
+def test_a_missing_chunk_costs_one_file_and_another_vault_can_have_it(run, vault, tmp_path):
+    vault.store({"a": b"a"})
+    vault.snapshot(1)
+    other = tmp_path / "other"
+    (other / "chunks").mkdir(parents=True)
+    for path in sorted(vault.folder.glob("chunks/*/*"))[::2]:
+        (other / "chunks" / path.parent.name).mkdir(exist_ok=True)
+        path.rename(other / "chunks" / path.parent.name / path.name)
+    assert run("recovery", "files", *vault.arguments).code != 0
+    both = run("recovery", "files", *vault.arguments, "--from", str(other), "--at", "1s", "--to", str(tmp_path / "to"))
+    assert both.code == 0, both.err
+    assert contents(tmp_path / "to") == {"a": b"a"}
+
+
+def test_a_bucket_is_read_like_a_folder_unless_another_cluster_owns_it(run, vault, tmp_path, monkeypatch):
+    vault.store({"a": b"a"})
+    vault.snapshot(1)
+    owner, other = vault.folder / "dfs-owner.json", "ab" * 32
+    owner.write_text('{"format": 1, "node": "vault"}')
+    words = ("recovery", "files", vault.arguments[0], "--from", f"file://{vault.folder}")
+    done = run(*words, "--at", "1s", "--to", str(tmp_path / "to"))
+    assert done.code == 0, done.err
+    assert contents(tmp_path / "to") == {"a": b"a"}
+    monkeypatch.setattr(vault_snapshots, "number_of_root", None)  # looking for their numbers takes most of a minute
+    owner.write_text(f'{{"format": 1, "node": "vault", "cluster": "{other}"}}')
+    refused = run(*words)
+    assert refused.code == 2 and f"belongs to cluster {other}" in refused.err
+
+
+def test_a_vault_without_snapshots_or_of_another_cluster_is_named(run, vault, tmp_path, monkeypatch):
+    monkeypatch.setattr(vault_snapshots, "NUMBERS_MAX", 20_000)
+    assert "no catalog snapshot here" in run("recovery", "files", *vault.arguments).err
+    vault.store({"a": b"a"})
+    vault.snapshot(1)
+    stranger = RecoverySheet(vault.sheet.cluster, ClusterSecrets.generate(Random(1).randbytes))
+    (tmp_path / "other.txt").write_text(stranger.text())
+    refused = run("recovery", "files", str(tmp_path / "other.txt"), "--from", str(vault.folder))
+    assert refused.code == 3 and "belongs to another cluster" in refused.err

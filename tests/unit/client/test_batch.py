@@ -1,0 +1,56 @@
+"""Groups of files on slow links: they take as long as they take, also after a lost link."""
+
+import asyncio
+import os
+
+import pytest
+
+from dfs_core.client import FileStored, batch, upload
+from dfs_core.encoding.control_messages import RetrieveFiles, SmallFile, StoreFiles
+from dfs_core.errors import PeerTimeout
+from dfs_core.transport.link import Link
+from tests.world import until
+
+FILES = [SmallFile(key, os.urandom(16), 5, 0o600, key.encode()) for key in ("t/1", "t/2")]
+
+
+@pytest.fixture(autouse=True)
+def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The deadlines pass at once, beside a node that takes longer."""
+    monkeypatch.setattr(batch, "REQUEST_TIMEOUT_S", 0.05)
+    for module in (upload, batch):
+        monkeypatch.setattr(module, "SETTLE_TIMEOUT_S", 0.3, raising=False)
+
+
+async def test_a_slow_group_is_stored_with_one_request(client, world):
+    asyncio.get_running_loop().call_later(0.5, world.hold(StoreFiles).set)
+    assert all(isinstance(one, FileStored) for one in await client.store_files(FILES))
+    assert len(world.asked(StoreFiles)) == 1
+
+
+async def test_after_a_lost_link_only_dialling_has_a_deadline(client, world):
+    world.answers[StoreFiles] = world.lose_link
+    storing_all = asyncio.create_task(client.store_files(FILES))
+    await until(lambda: not world.answers)
+    asyncio.get_running_loop().call_later(0.6, world.hold(StoreFiles).set)
+    assert all(isinstance(one, FileStored) for one in await storing_all)
+    assert len(world.asked(StoreFiles)) == 2
+
+
+async def test_a_silent_link_counts_as_a_lost_one(client, monkeypatch):
+    errors, open_exchange = [PeerTimeout("the node", "its stream made no progress")], Link.open
+
+    async def stall_once(*arguments, **named):
+        if errors:
+            raise errors.pop()
+        return await open_exchange(*arguments, **named)
+
+    monkeypatch.setattr(Link, "open", stall_once)
+    assert all(isinstance(one, FileStored) for one in await client.store_files(FILES))
+    assert errors == []
+
+
+async def test_a_slow_group_is_retrieved_with_one_request(client, world, put):
+    entry = await put("t/1", b"tea")
+    asyncio.get_running_loop().call_later(0.2, world.hold(RetrieveFiles).set)
+    assert [one.content for one in await client.retrieve_files([entry])] == [b"tea"]

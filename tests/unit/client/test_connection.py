@@ -1,0 +1,25 @@
+"""Repeating calls after lost links."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from dfs_core.client import PeerUnreachable, connection
+from dfs_core.client.connection import LONG_S, THE_NODE, lasting
+
+
+@pytest.mark.parametrize(("lasted_s", "tries"), [(1.0, 3), (LONG_S + 1, 8)])
+async def test_a_long_transfer_may_lose_its_link_more_often(monkeypatch, lasted_s, tries):
+    now, tried = 0.0, 0
+    monkeypatch.setattr(connection, "DIAL_AGAIN_AFTER_S", (0.0, 0.0))
+    monkeypatch.setattr(connection, "time", SimpleNamespace(monotonic=lambda: now))
+
+    async def lose_link() -> None:
+        nonlocal now, tried
+        tried += 1
+        now += lasted_s if tried < 7 else 1.0  # at last, the node is gone
+        raise PeerUnreachable(THE_NODE, "gone")
+
+    with pytest.raises(PeerUnreachable):
+        await lasting(lose_link)
+    assert tried == tries

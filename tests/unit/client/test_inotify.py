@@ -1,0 +1,137 @@
+"""Which changes of a folder Linux reports, and what is known to be unwatched."""
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+from inotify_simple import Event, INotify, flags
+
+from dfs_core.client.folders import inotify
+from dfs_core.client.folders.inotify import FolderEvents
+from dfs_core.disk.mounts import Mount
+
+from .conftest import refusing
+
+
+def inside(folder):
+    yield folder
+    for path in folder.iterdir():
+        if path.is_dir() and path.name != "excluded":
+            yield from inside(path)
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    for name in ("old/deep", "excluded"):
+        (tmp_path / "tree" / name).mkdir(parents=True)
+    return tmp_path / "tree"
+
+
+@pytest.fixture
+def events(folder):
+    watched = FolderEvents(folder, inside)
+    yield watched
+    watched.close()
+
+
+def changed(events: FolderEvents, folder: Path) -> set[str]:
+    noticed = events.read(everywhere=False)
+    assert not noticed.lost
+    return {str(path.relative_to(folder)) for path in noticed.paths}
+
+
+def test_changes_are_noticed_in_all_folders_whatever_their_names(folder, events):
+    odd = os.fsdecode(b"gr\xf6\xdfe")  # Latin-1
+    (folder / "old/deep/a").write_text("a")
+    (folder / "excluded/a").write_text("a")
+    (folder / odd).mkdir()
+    assert changed(events, folder) == {"old/deep/a", odd}
+    (folder / odd / "b").write_text("b")
+    (folder / "old").rename(folder / "new")
+    assert changed(events, folder) >= {f"{odd}/b", "old", "new"}
+    (folder / "new/deep/a").unlink()
+    assert changed(events, folder) == {"new/deep/a"}
+    (folder / "new").rename(folder.with_name("away"))
+    changed(events, folder)
+    (folder.with_name("away") / "deep/c").write_text("c")
+    assert changed(events, folder) == set()
+    folder.rename(folder.with_name("moved"))
+    assert events.read(everywhere=False).ended
+
+
+def test_a_folder_that_may_be_read_again_is_watched(folder, monkeypatch):
+    add = INotify.add_watch
+
+    def refused(self: INotify, path: Path, mask: int) -> int:
+        if not Path(path).stat().st_mode & 0o400:  # also for root
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return add(self, path, mask)
+
+    monkeypatch.setattr(INotify, "add_watch", refused)
+    (folder / "old").chmod(0)
+    events = FolderEvents(folder, inside)
+    assert events.blind == {}, "a comparison reports it"
+    (folder / "old").chmod(0o755)
+    assert changed(events, folder) == {"old"}
+    (folder / "old/a").write_text("a")
+    assert changed(events, folder) == {"old/a"}
+    events.close()
+
+
+def test_a_file_that_stays_open_is_noticed_now_and_then(folder, events):
+    with (folder / "log").open("w") as log:
+        log.write("first")
+        log.flush()
+        changed(events, folder)
+        log.write("second")
+        log.flush()
+        assert changed(events, folder) == set()
+        assert folder / "log" in events.read(everywhere=True).paths
+    assert changed(events, folder) == {"log"}
+
+
+def test_lost_events_are_known(folder, events, monkeypatch):
+    monkeypatch.setattr(INotify, "read", lambda self, timeout: [Event(-1, flags.Q_OVERFLOW, 0, "")])
+    assert events.read(everywhere=False).lost
+
+
+def test_what_the_limit_of_watches_leaves_out_is_named_until_it_is_raised(folder, monkeypatch):
+    add = INotify.add_watch
+    left = [1]
+
+    def limited(self: INotify, path: Path, mask: int) -> int:
+        if not left:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        left.pop()
+        return add(self, path, mask)
+
+    monkeypatch.setattr(INotify, "add_watch", limited)
+    events = FolderEvents(folder, inside)
+    assert events.blind.keys() == {folder / "old", folder / "old/deep"}
+    assert all("sudo sysctl fs.inotify.max_user_watches=" in reason for reason in events.blind.values())
+    assert events.read(everywhere=True).paths == events.blind.keys()
+    left += [1] * 9
+    assert events.read(everywhere=True).paths == {folder / "old", folder / "old/deep"}, "once more, since it was blind"
+    assert events.blind == {}
+    events.close()
+
+
+def test_without_any_watcher_everything_is_unwatched(folder, monkeypatch):
+    monkeypatch.setattr(inotify, "INotify", refusing(errno.EMFILE))
+    events = FolderEvents(folder, inside)
+    assert "max_user_instances" in events.blind[folder]
+    assert events.read(everywhere=True).ended, "it is tried again"
+    with pytest.raises(FileNotFoundError):
+        FolderEvents(folder / "missing", inside)
+
+
+@pytest.mark.parametrize("share", [".", "..", "old"])
+def test_a_network_share_is_compared_since_others_change_it(folder, monkeypatch, share):
+    mounts = [Mount(Path("/"), "ext4"), Mount(Path(os.path.normpath(folder / share)), "fuse.gvfsd-fuse")]
+    monkeypatch.setattr(inotify, "mounts_of", lambda _: mounts)
+    events = FolderEvents(folder, inside)
+    assert events.blind.keys() == {folder / "old" if share == "old" else folder}
+    mounts = mounts[:1]
+    assert events.read(everywhere=True).ended, "a mounted or unmounted file system has other folders"
+    events.close()

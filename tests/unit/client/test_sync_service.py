@@ -1,0 +1,325 @@
+"""Folders that look after themselves: what the runner does with a list of folders, and what it tells of them."""
+
+import asyncio
+import errno
+import platform
+import shutil
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from dfs_core.client.folders import common, watch
+from dfs_core.client.sync_service import worker
+from dfs_core.client.sync_service.add import add, examine, wanted_folder
+from dfs_core.client.sync_service.config import NodeTarget, find, listed
+from dfs_core.client.sync_service.status_text import details, summary
+from dfs_core.encoding.control_messages import FileStored, GetStatus, StoreFileWith
+from dfs_core.errors import InvalidInput, NoMajority, NotFound, OutcomeUnknown
+from tests.support.sync_machines import Machine, soon
+from tests.support.synced_month import month
+from tests.world import status_when
+
+from .conftest import on_disk, refusing
+
+ANSWERS = ("delete", "bring-back")
+MACHINE = platform.node().partition(".")[0]
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch):
+    monkeypatch.setattr(watch, "GATHER_S", 0.02)
+    monkeypatch.setattr(common, "LEADER_BACK_S", 0.0)
+    with soon():
+        yield
+
+
+@pytest.fixture
+def machine(world, tmp_path):
+    return Machine(world, tmp_path / "list")
+
+
+def is_same(state):
+    return state.state == "same"
+
+
+async def test_a_listed_folder_is_kept_the_same_through_restarts_and_a_lost_node(machine, world, folder):
+    machine.add(folder, excludes=("*.tmp",))
+    (folder / "a").write_text("a")
+    (folder / "b.tmp").write_text("b")
+    async with machine.running(is_same) as state:
+        assert (state.files, state.excluded, state.pending_files, state.recent[0].name) == (1, 1, 0, "a")
+        assert await world.names() == ["k/a"]
+    (folder / "a").unlink()
+    (folder / "c").write_text("c")
+    async with machine.running(lambda state: is_same(state) and state.recent[0].act == "remove"):
+        assert await world.names() == ["k/c"]
+        async with world.stopped():
+            state = await machine.until(lambda state: state.state == "trouble")
+            assert "node" in state.problem
+            (folder / "d").write_text("d")
+        await machine.until(lambda state: is_same(state) and state.recent[0].name == "d")
+    assert await world.names() == ["k/c", "k/d"]
+
+
+async def test_what_looks_like_a_missing_disk_waits_for_an_answer_while_all_else_goes_on(machine, world, folder):
+    machine.add(folder)
+    for name in "abc":
+        (folder / name).write_text(name)
+    async with machine.running(is_same):
+        for act, new, left in (("keep", "d", "abcd"), ("remove", "e", "e")):
+            gone = on_disk(folder)
+            for name in gone:
+                (folder / name).unlink()
+            state = await machine.until(lambda state: state.state == "waits")
+            assert [(one.count, one.wish[:6]) for one in state.questions] == [(len(gone), "remove")]
+            said = " ".join(details(listed(machine.place)[0], state))
+            assert "--yes" not in said
+            assert all(f"'dfs-core folder resume '{machine.world.key('k')}' --{answer}'" in said for answer in ANSWERS)
+            await status_when(world.client, lambda status: MACHINE in {one.waits_on for one in status.folders})
+            (folder / new).write_text(new)
+            await machine.until(lambda state, new=new: state.recent[0].name == new)
+            assert len(await world.names()) == len(gone) + 1
+            machine.wish(act)
+            await machine.until(is_same)
+            assert "".join(sorted(on_disk(folder))) == left
+            assert await world.names() == [f"k/{name}" for name in left]
+
+
+async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_back(machine, world, folder, tmp_path):
+    machine.add(folder)
+    (folder / "a").write_text("a")
+    async with machine.running(is_same):
+        folder.rename(tmp_path / "away")
+        state = await machine.until(lambda state: state.state == "waits")
+        assert "not there" in state.questions[0].text
+        assert not folder.exists() and await world.names() == ["k/a"]
+        (tmp_path / "away").rename(folder)
+        await machine.until(is_same)
+        shutil.rmtree(folder)
+        await machine.until(lambda state: state.state == "waits")
+        machine.wish("keep")
+        await machine.until(is_same)
+    assert on_disk(folder) == {"a": b"a"}
+
+
+@pytest.mark.parametrize("direction", ["both", "up", "down"])
+async def test_only_what_went_while_a_folder_was_listed_goes_from_the_other_side(machine, world, folder, direction):
+    reach = NodeTarget(control=str(world.control))
+    (folder / "own").write_text("own")
+    await world.put("k/a", "k/b", "k/c", "k/theirs")
+
+    async def add_again() -> None:
+        wanted = wanted_folder(folder, world.key("k"), direction=direction, reach=reach)
+        add((await examine(world.client, wanted, machine.place)).folder, machine.place)
+
+    await add_again()
+    async with machine.running():
+        await machine.until(is_same)
+    assert "k/theirs" in await world.names() and (folder / "own").exists()
+    for name in "abc":
+        (folder / name).write_text("x")
+    async with machine.running(lambda state: is_same(state) and state.files >= 3):
+        machine.change(lambda folders: folders.clear())
+    await world.client.remove([world.key("k/a")])
+    (folder / "b").unlink()
+    await add_again()
+    async with machine.running(is_same):
+        assert (folder / "a").exists() and "k/b" in await world.names()
+
+
+async def test_an_answer_is_given_once_whatever_happens_to_the_state_and_the_clock(machine, world, folder, monkeypatch):
+    machine.add(folder)
+    (folder / "a").write_text("a")
+    async with machine.running(is_same):
+        for name, at_ms in (("b", 2_000), ("c", 1_000)):
+            monkeypatch.setattr("dfs_core.client.sync_service.config.now_ms", lambda at_ms=at_ms: at_ms)
+            for path in folder.iterdir():
+                path.unlink()
+            await machine.until(lambda state: state.state == "waits")
+            machine.wish("remove")
+            await machine.until(is_same)
+            assert await world.names() == []
+            (folder / name).write_text(name)
+            await machine.until(lambda state: state.files == 1)
+    (folder / "c").unlink()
+    (machine.place / "tree.state").write_text("")
+    async with machine.running():
+        await machine.until(lambda state: state.state == "waits")
+    assert await world.names() == ["k/c"]
+
+
+async def test_a_comparison_that_somebody_wants_is_no_answer(machine, world, folder):
+    machine.add(folder)
+    (folder / "a").write_text("a")
+    async with machine.running(is_same):
+        (folder / "a").unlink()
+        before = await machine.until(lambda state: state.state == "waits")
+        machine.wish("run")
+        await machine.until(lambda state: state.wish_ms > before.wish_ms and state.state != "working")
+        assert await world.names() == ["k/a"]
+
+
+@pytest.mark.parametrize("act", ["remove", "keep"])
+async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(machine, world, folder, act):
+    machine.add(folder)
+    names = [str(number) for number in range(20)]
+    for name in names:
+        (folder / name).write_text(name)
+
+    def unmount(count: int) -> None:
+        for name in names[:count]:
+            (folder / name).unlink(missing_ok=True)
+
+    async with machine.running():
+        await machine.until(is_same)
+    unmount(19)
+    async with machine.running(lambda state: state.questions and state.questions[0].count == 19):
+        with world.without_leader():
+            machine.wish(act)
+            await machine.until(lambda state: state.state == "trouble")
+            unmount(20)
+        state = await machine.until(lambda state: state.state != "trouble" and state.wish_ms)
+        if act == "remove":
+            assert [one.count for one in state.questions] == [20] and len(await world.names()) == 20
+            machine.wish(act)
+        await machine.until(is_same)
+    assert len(on_disk(folder)) == len(await world.names()) == (0 if act == "remove" else 20)
+
+
+async def test_a_folder_is_not_said_to_be_the_same_while_changes_are_gathered(machine, folder, monkeypatch):
+    machine.add(folder, direction="up")  # the store tells nothing of what was stored
+    monkeypatch.setattr(watch, "GATHER_S", 3600.0)
+    async with machine.running(is_same):
+        (folder / "a").write_text("a")
+        state = await machine.until(lambda state: state.state == "working")
+        assert (state.pending_files, summary(state)) == (0, "is being compared")
+
+
+async def test_a_folder_that_only_follows_the_store_waits_for_files_and_can_be_made_again(machine, world, folder):
+    machine.add(folder, direction="down")
+    async with machine.running(is_same):
+        await world.put("k/a")
+        await machine.until(lambda state: state.files == 1)
+    shutil.rmtree(folder)
+    async with machine.running(lambda state: state.state == "waits") as state:
+        said = " ".join(details(listed(machine.place)[0], state))
+        assert "--bring-back" in said and "restore" not in said
+        machine.wish("keep")
+        await machine.until(is_same)
+    assert on_disk(folder) == {"a": b"x"}
+
+
+async def test_a_folder_goes_on_soon_after_the_cluster_can_decide_again(machine, world, folder, monkeypatch):
+    machine.add(folder)
+    monkeypatch.setattr(worker, "FAILED_S", (3600.0,))
+
+    def fail_once(_: object) -> None:
+        del world.answers[GetStatus]
+        raise InvalidInput("once")
+
+    async with machine.running(is_same):
+        with world.without_leader():
+            (folder / "a").write_text("a")
+            await machine.until(lambda state: state.state == "trouble")
+        await machine.until(lambda state: is_same(state) and state.files == 1)
+        monkeypatch.setattr(worker, "FAILED_S", (0.05, 3600.0))
+        async with world.stopped():
+            await machine.until(lambda state: state.state == "trouble")
+            await asyncio.sleep(0.3)  # it tries again and again
+            world.answers[GetStatus] = fail_once
+        await machine.until(is_same)
+
+
+@pytest.mark.parametrize("next_", ["is stored", "is refused at first", "comes from others"])
+async def test_a_version_stored_without_an_answer_is_in_no_conflict_later(machine, world, folder, monkeypatch, next_):
+    others = next_ == "comes from others"
+    machine.add(folder)
+    is_refused = next_ == "is refused at first"
+    # Only the next process tries it again.
+    monkeypatch.setattr(worker, "AWAY_S", (0.05, 3600.0) if is_refused else (3600.0,))
+    (folder / "a").write_text("first")
+
+    def lose_answer(stored):
+        world.changes.clear()
+        (folder / "a").write_text("sent" if others else "changed at once")
+        if is_refused:
+            world.refuse(StoreFileWith, NoMajority([]))
+        raise OutcomeUnknown("ab")
+
+    async with machine.running(is_same):
+        world.changes[FileStored] = lose_answer
+        (folder / "a").write_text("sent")
+        await machine.until(lambda state: state.state == "trouble" and (not is_refused or "majority" in state.problem))
+        world.answers.clear()
+    if others:
+        await world.put("k/a", data=b"theirs")
+    async with machine.running():
+        await machine.until(lambda state: is_same(state) and state.recent[0].act in ("store", "retrieve"))
+    assert on_disk(folder) == {"a": b"theirs" if others else b"changed at once"}
+    assert await world.client.retrieve(world.key("k/a")) == (folder / "a").read_bytes()
+
+
+async def test_a_version_that_arrived_without_a_record_is_in_no_conflict_with_the_next_one(machine, world, folder):
+    machine.add(folder)
+    (folder / "a").write_text("first")
+    async with machine.running():
+        await machine.until(is_same)
+    for content in (b"second", b"the third"):
+        await world.put("k/a", data=content)
+    (folder / "a").write_text("second")  # as after a power cut, or with a full disk
+    async with machine.running():
+        await machine.until(lambda state: is_same(state) and state.recent[0].act == "retrieve")
+    assert on_disk(folder) == {"a": b"the third"}
+
+
+async def test_a_pause_and_a_change_of_the_list_take_effect_at_once(machine, world, folder, tmp_path):
+    made = machine.add(folder)
+    async with machine.running(is_same):
+        machine.change(lambda folders: folders.__setitem__(0, msgspec.structs.replace(made, paused=True)))
+        (folder / "a").write_text("a")
+        other = machine.add(tmp_path / "other", "o")
+        (tmp_path / "other/b").write_text("b")
+        await machine.until(lambda state: state.files == 1, 1)
+        assert await world.names() == ["o/b"]
+        machine.change(lambda folders: folders.__setitem__(slice(None), [made]))
+        await machine.until(lambda state: state.files == 1)
+        assert await world.names() == ["k/a", "o/b"]
+        assert not (machine.place / f"{other.id}.state").exists()
+
+
+async def test_what_the_system_does_not_let_watch_is_told_with_the_remedy(machine, tmp_path, monkeypatch):
+    from inotify_simple import INotify
+
+    monkeypatch.setattr(INotify, "add_watch", refusing(errno.ENOSPC))
+    machine.add(tmp_path / "tree")
+    async with machine.running():
+        state = await machine.until(lambda state: is_same(state) and state.notes)
+    assert "sudo sysctl fs.inotify.max_user_watches" in " ".join(details(listed(machine.place)[0], state))
+
+
+async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, folder):
+    await world.put("k/letter.txt", data=b"theirs")
+    machine.add(folder)
+    (folder / "letter.txt").write_text("mine")
+    async with machine.running(is_same) as state:
+        (copy,) = state.conflicts
+        assert Path(copy).read_text() == "mine" and (folder / "letter.txt").read_text() == "theirs"
+        assert sum("another version is stored" in line for line in machine.log) == 1
+        Path(copy).replace(folder / "letter.txt")
+        await machine.until(lambda state: not state.conflicts)
+        assert await world.names() == ["k/letter.txt"]
+
+
+async def test_after_some_days_all_folders_are_the_same_and_nothing_is_lost(world, tmp_path):
+    """`make months` lives longer."""
+    await month(world, tmp_path, seed=1, days=4)
+
+
+def test_a_folder_is_found_by_its_path_its_key_or_enough_of_its_id(machine, tmp_path):
+    machine.add(tmp_path / "beef01", "Documents")
+    folders = listed(machine.place)
+    assert all(find(folders, name) == 0 for name in (str(tmp_path / "beef01"), folders[0].key, "beef"))
+    for name in ("b", "", "Music"):
+        with pytest.raises(NotFound):
+            find(folders, name)

@@ -1,0 +1,204 @@
+"""Synchronising as long as somebody watches: what is compared after which event."""
+
+import asyncio
+import contextlib
+import errno
+import shutil
+import unicodedata
+from unittest.mock import patch
+
+import pytest
+
+from dfs_core.client import FileUnusable, KeyNotFound
+from dfs_core.client.folders import watch as watching_module
+from dfs_core.client.folders.command_policy import Direction
+from dfs_core.client.folders.plan import SyncOptions
+from dfs_core.client.folders.sync import Synchroniser
+from dfs_core.client.folders.watch import Changes, keep_synchronised
+from tests.simulation.loop import VirtualLoop
+from tests.world import until
+
+from .conftest import Watcher, fill, refusing, write
+from .test_folder_sync import sync_options
+
+
+async def test_changes_are_gathered_and_too_many_mean_everything():
+    changes = Changes()
+    changes.gather_s = 0.01
+    assert await changes.next(0) == set(), "after the time without a change, everything is compared"
+    changes.add("k/a")
+    changes.add("k/b")
+    assert await changes.next(9) == changes.named == {"k/a", "k/b"}
+    for number in range(10_000):
+        changes.add(f"k/{number}")
+    assert await changes.next(9) == set()
+    assert len(changes.named) == 10_000, "on some disks, these files must be read"
+    changes.add("k/a")
+    changes.add_all()
+    assert await changes.next(9) == set()
+    assert changes.named is None
+    changes.add_all(FileUnusable("/folder", "is gone"))
+    with pytest.raises(FileUnusable):
+        await changes.next(9)
+
+
+async def test_a_long_transfer_delays_no_later_comparison(world, tmp_path, monkeypatch):
+    """How often folders are compared that cannot be watched depends on how long that takes."""
+    (tmp_path / "a").write_text("a")
+    clock = [0.0]
+    monkeypatch.setattr("dfs_core.client.folders.sync.monotonic", lambda: clock[-1])
+    sync = Synchroniser(world.client, tmp_path, world.key("k"), sync_options(Direction.BOTH), Watcher())
+    sync.begins = lambda steps: clock.append(clock[-1] + 86400)
+    await sync.run()
+    assert (len(clock), sync.took_s) == (2, 0.0)
+
+
+class Waiting(Watcher):
+    """Lets a test wait for an act."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._new: asyncio.Queue[str] = asyncio.Queue()
+
+    def synced(self, done, sent):
+        self._new.put_nowait(f"{done.act} {done.key.partition('/')[2]}")
+
+    async def until(self, act: str) -> None:
+        async with asyncio.timeout(60):
+            while await self._new.get() != act:
+                pass
+
+
+@contextlib.asynccontextmanager
+async def watching(world, folder, direction, key="k", **options):
+    """Changes are compared soon, and everything again soon after an error."""
+    watcher = Waiting()
+    sync = Synchroniser(world.client, folder, world.key(key), sync_options(direction, delete=True, **options), watcher)
+    with patch.multiple(watching_module, GATHER_S=0.02, RETRY_S=(0.05,)):
+        task = asyncio.create_task(keep_synchronised(sync, lambda: None))
+        try:
+            yield watcher
+        finally:
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+
+
+async def test_changes_on_disk_are_stored_while_the_node_goes_and_comes(world, folder):
+    write(folder / "a")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/a")
+        write(folder / "d/b")
+        await watcher.until("store k/d/b")
+        with world.without_leader():
+            write(folder / "c")
+            await until(lambda: bool(watcher.notes))
+        assert "no majority" in watcher.notes[0]
+        await watcher.until("store k/c")
+        (folder / "a").unlink()
+        await watcher.until("remove k/a")
+    assert len(watcher.notes) == 1
+
+
+@pytest.mark.parametrize("above", ["", "k/"], ids=["the key itself", "a folder below it"])
+async def test_changes_are_stored_in_the_folder_that_the_store_spells_otherwise(world, folder, above):
+    """Typed and on this disk composed, and in the store decomposed, as from a folder that came from a Mac."""
+    typed, stored = (unicodedata.normalize(form, "Bücher") for form in ("NFC", "NFD"))
+    books = folder / typed
+    for name in ("a", "b", "d/c"):
+        write(books / name, name)
+        await world.put(f"{above}{stored}/{name}", data=b"old")
+    folder, key = (folder, "k") if above else (books, typed)
+    async with watching(world, folder, Direction.UP, key) as watcher:
+        await watcher.until(f"store {above}{stored}/d/c")
+        write(books / "a", "changed")
+        await watcher.until(f"store {above}{stored}/a")
+        (books / "b").unlink()
+        await watcher.until(f"remove {above}{stored}/b")
+        shutil.rmtree(books / "d")
+        await watcher.until(f"remove {above}{stored}/d/c")
+    assert await world.names() == [f"{above}{stored}/a"]
+
+
+def test_comparisons_that_take_long_leave_the_machine_half_of_its_time(monkeypatch):
+    """One saved file may need a comparison of everything. Only the first one must read what no event has named."""
+    changes, runs = Changes(), []
+
+    class SlowFolder:
+        options = SyncOptions()
+        took_s = 20.0
+
+        async def run(self, only: set[str], changed: set[str] | None) -> None:
+            runs.append((only, changed))
+            await asyncio.sleep(20)
+
+    async def save_each_second() -> None:
+        monkeypatch.setattr(watching_module, "watched", lambda _: contextlib.nullcontext(changes))
+        task = asyncio.create_task(keep_synchronised(SlowFolder(), lambda: None))
+        for _ in range(1000):
+            await asyncio.sleep(1)
+            changes.add("k/a")
+        task.cancel()
+
+    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+        runner.run(save_each_second())
+    first, *others = runs
+    assert first == (set(), None)
+    assert others == [({"k/a"}, {"k/a"})] * len(others)
+    assert 20 <= len(others) <= 25
+
+
+async def test_an_error_of_the_first_comparison_ends_the_command(world, tmp_path):
+    sync = Synchroniser(world.client, tmp_path / "new", world.key("k"), sync_options(Direction.DOWN), Watcher())
+    with pytest.raises(KeyNotFound):
+        await keep_synchronised(sync, lambda: None)
+
+
+async def test_folders_that_cannot_be_watched_are_named_once_and_compared_often(world, folder, monkeypatch):
+    from inotify_simple import INotify
+
+    monkeypatch.setattr(INotify, "add_watch", refusing(errno.ENOSPC))
+    monkeypatch.setattr(watching_module, "COMPARE_BLIND_S", 0.05)
+    write(folder / "a")
+    async with watching(world, folder, Direction.BOTH) as watcher:
+        await watcher.until("store k/a")
+        for name in ("d/b", "d/c"):
+            write(folder / name)
+            await watcher.until(f"store k/{name}")
+    assert ["max_user_watches" in note for note in watcher.notes] == [True]
+
+
+async def test_patterns_that_change_concern_their_whole_folder(world, folder):
+    write(folder / "d/a.raw")
+    write(folder / "d/.dfsignore", "*.raw\n")
+    async with watching(world, folder, Direction.UP) as watcher:
+        await watcher.until("store k/d/.dfsignore")
+        write(folder / "d/.dfsignore", "")
+        await watcher.until("store k/d/a.raw")
+
+
+async def test_what_was_confirmed_counts_for_the_first_run_only(world, folder):
+    write(folder / "a")
+    await world.put("k/old")
+    async with watching(world, folder, Direction.UP, confirmed=9) as watcher:
+        await watcher.until("remove k/old")
+        (folder / "a").unlink()
+        await until(lambda: bool(watcher.notes))
+    assert "not mounted" in watcher.notes[0]
+    assert await world.names() == ["k/a"]
+
+
+async def test_a_folder_that_is_renamed_with_its_parent_is_not_a_deleted_one(world, tmp_path):
+    """Its watches follow it, so changes there are still noticed, under the old path."""
+    folder, moved = tmp_path / "above/tree", tmp_path / "renamed/tree"
+    fill(folder, "a", "b", "d/c")
+    async with watching(world, folder, Direction.BOTH) as watcher:
+        await watcher.until("store k/d/c")
+        folder.parent.rename(moved.parent)
+        write(moved / "a", "changed")
+        await until(lambda: bool(watcher.notes))
+        assert "was moved or replaced" in watcher.notes[0]
+        assert await world.names() == ["k/a", "k/b", "k/d/c"]
+        assert not folder.exists()
+        moved.parent.rename(folder.parent)
+        await watcher.until("store k/a")

@@ -1,0 +1,39 @@
+"""Which file systems are unsuitable for a node, and what is measured on a disk."""
+
+from pathlib import Path
+
+import pytest
+
+from dfs_core.local.disk_checks import Mount, mount_of, mounts, sync_seconds, trouble_of
+
+SOUND = frozenset({"rw", "relatime"})
+
+
+def test_the_innermost_mount_counts_and_the_last_of_several_at_one_place():
+    known = [Mount("/", "ext4", SOUND), Mount("/srv", "nfs4", SOUND), Mount("/srv", "xfs", SOUND)]
+    assert mount_of(Path("/srv/dfs"), known) == known[2]
+    assert mount_of(Path("/srv2"), known) == known[0]
+    assert mount_of(Path("/srv"), []) is None
+
+
+@pytest.mark.parametrize(
+    ("kind", "options", "said"),
+    [
+        *((kind, SOUND, "") for kind in ("ext4", "btrfs")),
+        *((kind, SOUND, "another machine") for kind in ("nfs4", "fuse.sshfs", "fuse.gvfsd-fuse", "lustre")),
+        ("fuseblk", SOUND, "no permissions"),  # NTFS on older systems
+        ("tmpfs", SOUND, "in memory"),
+        ("vfat", SOUND, "no permissions"),
+        ("overlay", SOUND, "container"),
+        ("ext4", SOUND | {"nobarrier"}, "power cut"),
+    ],
+)
+def test_an_unsuitable_file_system_is_named_with_what_to_do(kind, options, said):
+    trouble, advice = trouble_of(Mount("/data", kind, options))
+    assert said in trouble and bool(trouble) == bool(advice) == bool(said)
+
+
+def test_this_machine_is_measured_and_nothing_is_left_behind(tmp_path):
+    assert mount_of(tmp_path, mounts()) is not None
+    assert sync_seconds(tmp_path) > 0
+    assert list(tmp_path.iterdir()) == []

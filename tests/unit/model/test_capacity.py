@@ -1,0 +1,78 @@
+"""What is called free can be stored, whatever the nodes are."""
+
+from random import Random
+
+import pytest
+
+from dfs_core.limits import GIB, MIB
+from dfs_core.model.capacity import Space, capacities, fit, offered_bytes
+from dfs_core.model.ids import NodeId
+from dfs_core.model.layout import Layout
+from dfs_core.model.member import Member
+from dfs_core.model.placement import ranked
+
+
+def member(number: int, capacity: int = 10 * GIB, *, zone: str = "", role: str = "full") -> Member:
+    return Member(NodeId(number.to_bytes(1, "big") * 32), b"cert", role, zone, capacity, "joined", (), number)
+
+
+def stored(layout: Layout, spaces: dict[NodeId, Space], copies: int, size: int, random: Random) -> int:
+    """Store chunks as nodes do until one finds too few nodes with room."""
+    own = {node: space.own_bytes for node, space in spaces.items()}
+    disks = {space.disk or str(node): space.disk_bytes for node, space in spaces.items()}
+    disk_of = {node: space.disk or str(node) for node, space in spaces.items()}
+    total = 0
+    while True:
+        holders: list[NodeId] = []
+        for node in ranked(random.randbytes(32), layout):
+            if own[node] >= size and disks[disk_of[node]] >= size and len(holders) < layout.wanted_copies():
+                holders.append(node)
+                own[node] -= size
+                disks[disk_of[node]] -= size
+        if len(holders) < copies:
+            return total
+        total += size
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_what_is_called_free_can_be_stored(seed):
+    """Nodes of 10 GiB to 4 TiB, some of them on one disk, some on disks that other programs have filled in part."""
+    random = Random(seed)
+    count, copies = random.randint(1, 9), random.randint(1, 4)
+    members = tuple(
+        member(
+            number,
+            int(10 * GIB * 400 ** random.random()),
+            zone=random.choice(("", "", "attic", "cellar")),
+            role="vault" if number and random.random() < 0.2 else "full",
+        )
+        for number in range(count)
+    )
+    layout = Layout(7, members, copies, vault_copies=random.randint(0, 2))
+    spaces = {each.node: Space(max(10 * GIB, int(each.capacity * random.random()))) for each in members}
+    if count > 3:
+        shared = [each.node for each in members[:3]]
+        room = random.randint(10 * GIB, sum(spaces[node].own_bytes for node in shared))
+        spaces |= {node: spaces[node]._replace(disk="shared", disk_bytes=room) for node in shared}
+    needed = random.randint(1, min(copies, count))
+    free = fit(layout, spaces, needed).stored_bytes
+    size = max(4 * MIB, free // 1_500)
+    assert stored(layout, spaces, needed, size, random) == pytest.approx(free, rel=0.05)
+
+
+@pytest.mark.parametrize(("copies", "fits", "left"), [(1, 7, 0), (2, 3, 1), (3, 1, 4)])
+def test_disks_of_1_2_and_4_tb_together(copies, fits, left):
+    layout = Layout(7, tuple(member(number, 10**12 << number) for number in range(3)), copies)
+    found = fit(layout, capacities(layout))
+    assert found.stored_bytes == pytest.approx(fits * 10**12, rel=0.01)
+    assert found.left_bytes == pytest.approx(left * 10**12, rel=0.01)
+    limits = {each.node for each in layout.members if each.capacity < (4 if copies == 2 else 2) * 10**12}
+    assert not left or found.full == limits
+
+
+def test_nodes_on_one_disk_offer_it_once():
+    """Three nodes of a local cluster, each of which could take all of it."""
+    layout = Layout(7, tuple(member(number, 90 * GIB) for number in range(3)))
+    spaces = {each.node: Space(90 * GIB, "disk", 99 * GIB) for each in layout.members}
+    assert offered_bytes(spaces.values()) == 99 * GIB
+    assert fit(layout, spaces).stored_bytes == pytest.approx(33 * GIB, rel=0.01)

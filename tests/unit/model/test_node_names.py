@@ -1,0 +1,91 @@
+"""Names of machines: which ones are accepted, how equal ones are told apart, and what a typed word means."""
+
+import pytest
+
+from dfs_core.errors import InvalidInput
+from dfs_core.limits import NODE_NAME_BYTES_MAX
+from dfs_core.model.ids import NodeId
+from dfs_core.model.node_names import check_name, clean_name, labels_of, meant, own_name, why_nobody, with_labels
+
+ONE, TWO, THREE = (NodeId(bytes.fromhex(start) + bytes(29)) for start in ("1a2b3c", "1a2bff", "9f0000"))
+
+
+@pytest.mark.parametrize("name", ["nas", "Küche", "büro-2", "rack1.node_7", "日本", "cafe", "x" * NODE_NAME_BYTES_MAX])
+def test_an_ordinary_name_is_accepted_as_it_is(name):
+    assert check_name(name) == clean_name(name) == name
+
+
+@pytest.mark.parametrize(
+    ("name", "cleaned"),
+    [
+        ("", ""),
+        ("my nas", "my-nas"),
+        ("-rf", "rf"),
+        ("a\x1b[31mb", "a--31mb"),
+        ("line\nbreak", "line-break"),
+        ("a\u202eb", "a-b"),
+        ("a$(ls)b", "a--ls-b"),
+        ("nas.", "nas"),
+        ("ü" * NODE_NAME_BYTES_MAX, "ü" * (NODE_NAME_BYTES_MAX // 2)),
+        ("1a2b3c4d5e6f", ""),
+        ("DEADBEEF", ""),
+        ("localhost", ""),
+    ],
+)
+def test_another_name_is_refused_where_it_is_typed_and_cleaned_where_it_was_found(name, cleaned):
+    with pytest.raises(InvalidInput, match="name"):
+        check_name(name)
+    assert clean_name(name) == cleaned
+
+
+def test_a_node_is_called_like_its_host_unless_it_has_a_name():
+    assert own_name("attic", "nas.home.example") == "attic"
+    assert own_name("", "nas.home.example") == "nas"
+    assert own_name("", "0c5e9a7b1f22") == "", "a container"
+
+
+def test_equal_names_are_told_apart_by_a_piece_of_the_id():
+    assert labels_of({ONE: "nas", TWO: "attic", THREE: ""}) == {ONE: "nas", TWO: "attic", THREE: "9f0000000000"}
+    assert labels_of({ONE: "nas", TWO: "attic", THREE: "NAS"}) == {ONE: "nas-1a2b", TWO: "attic", THREE: "NAS-9f00"}
+    assert labels_of({ONE: "nas", TWO: "nas"}) == {ONE: "nas-1a2b3", TWO: "nas-1a2bf"}
+
+
+@pytest.mark.parametrize(
+    ("typed", "labels", "found"),
+    [
+        ("nas", ["nas"], [ONE]),
+        ("NAS", ["nas"], [ONE]),
+        ("na", ["nas"], []),
+        ("1a2b", ["nas"], [ONE]),
+        ("1A2B3C", ["nas"], [ONE]),
+        ("1a2c", ["nas"], []),
+        ("1a2b", ["nas", "attic"], [ONE, TWO]),
+        ("1a2", ["nas"], []),  # a name that nobody has any more
+        ("1a2b", ["nas", "attic", "1a2b"], [THREE]),
+        ("1a2b", ["nas", "1a2b-1a2bff", "1a2b-9f00"], []),  # several have this name
+        ("nas-1a2b", ["nas-1a2b"], [ONE]),
+        ("nas", ["nas-1a2b"], []),  # another one has this name as well
+        ("nas-1a2b", ["nas"], [ONE]),  # the other one was removed
+        ("nas-1a2b", ["nas", "attic", "nas-1a2b"], [THREE]),
+        ("nas-9f00", ["nas"], []),
+        ("nas-1a", ["nas"], []),
+        ("rack", ["rack-2"], []),
+    ],
+)
+def test_a_node_meant_by_its_label_its_name_or_the_beginning_of_its_id(typed, labels, found):
+    members = zip(map(str, (ONE, TWO, THREE)), labels, strict=False)
+    assert meant(typed, members) == [str(node) for node in found]
+
+
+def test_a_name_of_several_machines_means_none_and_the_error_lists_them():
+    members = [(str(ONE), "nas-1a2b"), (str(THREE), "NAS-9f00"), (str(TWO), "nas-old")]
+    assert why_nobody("Nas", members) == "several machines are called 'Nas': nas-1a2b, NAS-9f00"
+    assert why_nobody("attic", members) == "no node is called 'attic', and no id begins so"
+    assert why_nobody("1A", members) == "no node is called '1A', and an id needs at least 4 digits"
+
+
+def test_labels_replace_the_ids_of_members_in_a_text_and_nothing_else():
+    labels = {ONE.short: "nas"}.get
+    assert with_labels(f"{ONE.short}: no answer; {ONE} is down", labels) == "nas: no answer; nas is down"
+    for text in (f"chunk {THREE.short}", f"x{ONE.short}", f"{ONE.short}0", str(ONE)[:40]):
+        assert with_labels(text, labels) == text

@@ -1,0 +1,195 @@
+"""Nodes that ask each other to confirm, hold and release copies: the real handlers and workers, links in memory."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+from dfs_core.encoding.message import Message
+from dfs_core.encoding.peer_messages import AskChunks, CheckChunk, ChunksHeld
+from dfs_core.encoding.space_messages import AskRelied, ReliedTold
+from dfs_core.errors import DfsError, PeerRefused
+from dfs_core.limits import ASK_CHUNKS_MAX, GIB
+from dfs_core.model.ids import Address, NodeId
+from dfs_core.model.layout import Layout
+from dfs_core.model.member import Member
+from dfs_core.model.placement import holders
+from dfs_core.replication.chunks.budget import Bandwidth
+from dfs_core.replication.chunks.inventory import Inventory
+from dfs_core.replication.chunks.manager import ChunkManager
+from dfs_core.replication.chunks.pins import answer
+from dfs_core.replication.chunks.verify import AddressLocks, reread
+from dfs_core.replication.log.members import MemberList, known_members
+from dfs_core.replication.workers.resync import Mover, PendingCopies, Rebalance, Resync, Surplus
+from dfs_core.server.api.dispatch import handlers_of
+from dfs_core.server.peer_api import CopiesApi, addresses_in
+from dfs_core.store.base import ChunkStore
+from dfs_core.store.memory import MemoryChunkStore
+from dfs_core.store.node_state import NodeState, ResyncQueue
+from tests.support.clock import ManualClock
+from tests.support.context import context
+
+from ...server.exchanges import FakeExchange
+from ..chunk_world import Peers, make_fence
+
+
+class RepairNode:
+    """One node: its store, its member list, and what it does about copies."""
+
+    def __init__(self, cluster: Cluster, node: NodeId, folder: Path) -> None:
+        self.node, self._cluster = node, cluster
+        self.store = cluster.stores[node] = MemoryChunkStore()
+        self.members = MemberList(known_members(1, cluster.layout.copies, cluster.layout.members))
+        self.referenced, self.behind = True, False
+        self.owed_to: list[tuple[Address, NodeId]] = []
+        self.damaged: list[Address] = []
+        self.fenced: list[int] = []
+        self.newest = 0
+        self.limit = 0  # of bytes moved in a second
+        self.lengths: list[int] = []  # of the queue, after each change
+        self.restored: list[Address] = []
+        self.state = NodeState(folder / f"{node}.sqlite")
+        self.owed = PendingCopies(context(node=node, clock=cluster.clock), ResyncQueue(self.state), self.lengths.append)
+        self.peers = Neighbours(cluster, node)
+        locks = AddressLocks()
+        self.chunks = ChunkManager(
+            node=node,
+            store=self.store,
+            peers=self.peers,
+            layout=lambda: self.members.layout,
+            fence=make_fence(self.store)[0],
+            damaged=lambda node, address, text: None,
+            missed=self.owed.owe,
+        )
+        self.surplus = Surplus(
+            context(node=node, peers=self.peers, members=self.members, clock=cluster.clock),
+            store=self.store,
+            locks=locks,
+            newest=lambda: self.newest,
+            owe=self._owe,
+            referenced=self._referenced,
+            chunks=self.chunks,
+        )
+        self.mover = self.mover_over(self.store)
+        self.resync = Resync(owed=self.owed, mover=self.mover, members=self.members)
+        self.rebalance = Rebalance(owed=self.owed, mover=self.mover, surplus=self.surplus, members=self.members)
+        self.api = CopiesApi(
+            context(node=node, members=self.members),
+            store=self.store,
+            inventory=Inventory(b"n" * 16),
+            locks=locks,
+            owed=self.owed,
+            release=self.surplus.release,
+            damaged_here=self.damaged_here,
+            fence=self._fence,
+            hurry=AsyncMock(),
+        )
+
+    def mover_over(self, store: ChunkStore) -> Mover:
+        return Mover(
+            context(node=self.node, peers=self.peers, members=self.members),
+            store=store,
+            chunks=self.chunks,
+            bandwidth=Bandwidth(self._cluster.clock, lambda: self.limit),
+            restored=lambda address, size: self.restored.append(address),
+            referenced=self._referenced,
+        )
+
+    async def answer(self, request: Message) -> Message:
+        if isinstance(request, AskRelied):  # as the node answers it that deletes chunks of failed stores
+            return ReliedTold(bytes(await answer(self.chunks, request)))
+        exchange = FakeExchange(request)
+        await handlers_of(self.api)[type(request)](exchange)
+        return exchange.answer
+
+    def _owe(self, address: Address, holder: NodeId, copies: int) -> None:
+        self.owed_to.append((address, holder))
+        self.owed.owe(address, holder, copies)
+
+    async def _referenced(self, addresses: Sequence[Address]) -> list[bool]:
+        return [self.referenced] * len(addresses)
+
+    async def damaged_here(self, address: Address, text: str) -> None:
+        self.damaged.append(address)
+        await self.store.quarantine(address)
+
+    async def _fence(self, as_of: int) -> None:
+        self.fenced.append(as_of)
+        if self.behind:
+            raise PeerRefused(str(self.node), "busy", "there are condemnations to carry out first")
+
+
+class Neighbours(Peers):
+    """Peers, as one node of the cluster has them."""
+
+    def __init__(self, cluster: Cluster, node: NodeId) -> None:
+        super().__init__(node, cluster.stores, cluster.down, cluster.failing)
+        self._cluster = cluster
+
+    async def call(self, node: NodeId, request: Message, *, timeout_s: float) -> Message:
+        return await self._cluster.ask(self.me, node, request)
+
+
+class Cluster:
+    """Some nodes at one layout, until a test lets some of them read further than others."""
+
+    def __init__(self, folder: Path, *, nodes: int, copies: int) -> None:
+        ids = [NodeId(bytes([number]) * 32) for number in range(1, nodes + 1)]
+        members = tuple(Member(node, b"", "full", "", 100 * GIB, "joined", (), 0) for node in ids)
+        self.clock = ManualClock()
+        self.layout = Layout(1, members, copies)
+        self.down: set[NodeId] = set()
+        self.stores: dict[NodeId, MemoryChunkStore] = {}
+        self.failing: dict[NodeId, DfsError] = {}
+        self.asked: list[tuple[NodeId, Message]] = []
+        self.before_answer: Callable[[], None] = lambda: None
+        self.after_answer: Callable[[], Awaitable[None]] = nothing_happens
+        self.nodes = {node: RepairNode(self, node, folder) for node in ids}
+
+    def placed(self, address: Address) -> list[RepairNode]:
+        return [self.nodes[node] for node in holders(address.digest, self.layout)]
+
+    def misplaced(self, address: Address) -> RepairNode:
+        """The first node that the chunk is not placed on."""
+        placed = holders(address.digest, self.layout)
+        return next(node for name, node in sorted(self.nodes.items()) if name not in placed)
+
+    async def ask(self, asker: NodeId, node: NodeId, request: Message) -> Message:
+        self.asked.append((node, request))
+        self.nodes[asker].peers.reach(node)
+        asked = self.nodes[node]
+        await asyncio.sleep(0)
+        if isinstance(request, AskChunks):
+            return ChunksHeld(bytes(await asked.store.which(addresses_in(request.addresses, ASK_CHUNKS_MAX))))
+        if isinstance(request, CheckChunk):
+            return await reread(asked.store, Address(request.address), asked.damaged_here)
+        self.before_answer()
+        answer = await asked.answer(request)
+        await self.after_answer()
+        return answer
+
+    def change_layout(self, *, only: Sequence[RepairNode] | None = None) -> None:
+        """The next revision, the same members otherwise; `only` these have read it."""
+        self._publish(Layout(self.layout.revision + 1, self.layout.members, self.layout.copies), only)
+
+    def change(self, node: RepairNode, **values: object) -> None:
+        """The log says that this member is different, for example `state="out"`."""
+        members = (replace(each, **values) if each.node == node.node else each for each in self.layout.members)
+        self._publish(Layout(self.layout.revision + 1, tuple(members), self.layout.copies), None)
+
+    def _publish(self, layout: Layout, only: Sequence[RepairNode] | None) -> None:
+        self.layout = layout
+        for node in self.nodes.values() if only is None else only:
+            node.members.offer(known_members(layout.revision, layout.copies, layout.members))
+
+    async def close(self) -> None:
+        for node in self.nodes.values():
+            await node.chunks.close()
+            node.state.close()
+
+
+async def nothing_happens() -> None:
+    """What happens between an answer and its arrival, unless a test has other plans."""

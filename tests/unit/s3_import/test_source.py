@@ -1,0 +1,183 @@
+"""What `dfs-core import` takes along of objects, from a service that tells it, or not."""
+
+import asyncio
+import gzip
+import random
+
+import aiohttp
+import pytest
+import pytest_asyncio
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+
+from dfs_core.client import KeyNotFound
+from dfs_core.gateway.metadata import KEPT
+from dfs_core.gateway.tags import tags_of
+from dfs_core.s3_import import source
+from dfs_core.s3_import.bucket import BucketImport
+from dfs_core.s3_import.source import Credentials, ForeignBucket, ForeignService
+
+
+class Tagged:
+    """A service whose objects are all the same. `status`: of its answers to questions for their tags."""
+
+    def __init__(self) -> None:
+        self.tags: dict[str, str] = {}
+        self.status = 200
+        self.padding, self.packs = b"", False
+        self.counts = True  # the tags, for those who may not read them, too: MinIO and Ceph do, and Amazon does not
+        self.asked: list[str] = []
+        self.modified = 0
+        self.content, self.carried, self.headers = b"", 1 << 30, dict[str, str]()
+
+    async def answer(self, request: web.BaseRequest) -> web.StreamResponse:
+        if "list-type" in request.query:
+            return web.Response(text=self.listing())
+        if request.path == "/bucket" or request.method == "OPTIONS":
+            return web.Response(status=404)
+        if request.method == "HEAD":
+            return web.Response(headers={"x-amz-tagging-count": str(len(self.tags))} if self.counts else {})
+        if "tagging" not in request.query:
+            return await self.object(request)
+        self.asked.append(request.path)
+        if self.status != 200:
+            return web.Response(status=self.status, headers={"location": "/elsewhere"})
+        tags = "".join(f"<Tag><Key>{key}</Key><Value>{value}</Value></Tag>" for key, value in self.tags.items())
+        text = f"<Tagging><TagSet>{tags}</TagSet></Tagging>".encode() + self.padding
+        if self.packs:  # although it was asked not to
+            return web.Response(body=gzip.compress(text), headers={"content-encoding": "gzip"})
+        answer = web.StreamResponse()
+        await answer.prepare(request)
+        await answer.write(text[:30])
+        await asyncio.sleep(0.05)  # the client sees the first part by itself
+        await answer.write(text[30:])
+        return answer
+
+    def listing(self) -> str:
+        date = f"2026-01-01T00:00:0{self.modified}Z"
+        facts = f"<Key>k</Key><Size>{len(self.content)}</Size><ETag>tag</ETag><LastModified>{date}</LastModified>"
+        return f"<ListBucketResult><Contents>{facts}</Contents></ListBucketResult>"
+
+    async def object(self, request: web.BaseRequest) -> web.StreamResponse:
+        """What the line carries of it: `carried` bytes at once."""
+        start = request.http_range.start or 0
+        assert not start or request.headers["if-match"] == '"tag"'
+        count = {"x-amz-tagging-count": str(len(self.tags))} if self.counts else {}
+        answer = web.StreamResponse(status=206 if start else 200, headers={"etag": '"tag"', **count, **self.headers})
+        answer.content_length = len(self.content) - start
+        await answer.prepare(request)
+        await answer.write(self.content[start : start + self.carried])
+        if start + self.carried < len(self.content):
+            assert request.transport
+            request.transport.abort()
+        return answer
+
+
+@pytest.fixture
+def service() -> Tagged:
+    return Tagged()
+
+
+@pytest.fixture
+def said() -> list[str]:
+    """What people are told."""
+    return []
+
+
+@pytest_asyncio.fixture(loop_scope="module")
+async def copy(service, said, monkeypatch):
+    """`copy(here)` imports the objects that a store lists from the service."""
+    monkeypatch.setattr(source, "AGAIN_S", (0.01,))
+    async with RawTestServer(service.answer) as server, aiohttp.ClientSession() as http:
+        foreign_service = ForeignService(http, str(server.make_url("")).rstrip("/"), Credentials("key", "secret"))
+        there = ForeignBucket(foreign_service, "bucket")
+
+        async def move(here, *, replace=False):
+            done, line = await BucketImport(here, there, "f", said.append, replace=replace).run()
+            said.append(line)
+            return done.failed
+
+        yield move
+
+
+async def tags(here):
+    """Those of the imported object, if there is one."""
+    try:
+        return tags_of((await here.stat("f/k")).entry.attributes)
+    except KeyNotFound:
+        return None
+
+
+@pytest.mark.parametrize("counts", [True, False])
+async def test_an_object_whose_tags_are_secret_is_imported_without_them(service, copy, world, said, counts):
+    here = world.client
+    service.tags, service.status, service.counts = {"a": "b"}, 403, counts
+    assert await copy(here) == 0
+    assert await tags(here) == {}
+    text = "\n".join(said)
+    assert "1 copied" in text and "tags of 1 object" in text and "s3:GetObjectTagging" in text
+    service.status = 200
+    assert await copy(here, replace=True) == 0
+    assert await tags(here) == {"a": "b"}
+    service.status = 403
+    assert await copy(here, replace=True) == 0
+    assert await tags(here) == {"a": "b"}, "a key with fewer rights deletes none"
+
+
+@pytest.mark.parametrize("status", [501, 400])
+async def test_a_service_without_tags_has_none_to_keep_secret(service, copy, world, said, status):
+    here = world.client
+    service.status, service.counts = status, False
+    assert await copy(here) == 0
+    assert await tags(here) == {} and "tags" not in "".join(said)
+
+
+@pytest.mark.parametrize(
+    "answers",
+    [{"status": 503}, {"padding": b" " * (1 << 17)}, {"packs": True}, {"status": 307}],
+    ids=["not now", "too long", "of any length when it is unpacked", "elsewhere"],
+)
+async def test_an_object_whose_tags_cannot_be_read_is_left_for_the_next_import(service, copy, world, answers):
+    """Also a hostile service neither fills the memory nor sends the command elsewhere."""
+    vars(service).update(tags={"a": "b"}, **answers)
+    assert await copy(world.client) != 0
+    assert await tags(world.client) is None and set(service.asked) == {"/bucket/k"}
+
+
+async def test_tags_that_were_changed_there_are_copied_with_replace(service, copy, world):
+    here = world.client
+    service.tags = {f"tag {number}": "v" * 200 for number in range(10)}
+    await copy(here)
+    assert await tags(here) == service.tags
+    before = (await here.stat("f/k")).entry.attributes
+    for changed in ({"a": "new"}, {}):
+        service.tags = changed
+        for _ in range(2):  # the second time, there is nothing to do
+            assert await copy(here, replace=True) == 0
+        assert await tags(here) == changed
+    after = await here.stat("f/k")
+    assert len(after.history) == 3
+    assert {name for name, _ in before.items() - after.entry.attributes.items()} == {"x-amz-tagging"}
+
+
+async def test_all_that_the_endpoint_keeps_of_an_object_is_imported(service, copy, world):
+    here = world.client
+    kept = {name: f"a {name}" for name in KEPT}
+    service.headers = {**kept, "x-amz-meta-a": "Jürgen", "x-amz-meta-B": "=?UTF-8?B?TWluacO2?=", "x-amz-id-2": "x"}
+    assert await copy(here) == 0
+    found = (await here.stat("f/k")).entry.attributes
+    assert found.items() >= {**kept, "x-amz-meta-a": "Jürgen", "x-amz-meta-b": "Miniö"}.items()
+    assert "x-amz-id-2" not in found
+
+
+async def test_an_object_is_imported_over_a_line_that_breaks(service, copy, world):
+    here = world.client
+    service.content, service.carried = random.Random(1).randbytes(3_000_000), 1_100_000
+    service.modified += 1
+    assert await copy(here) == 0
+    assert await here.retrieve("f/k") == service.content
+    service.content = service.content[::-1]
+    service.modified += 1
+    service.carried = 0
+    assert await copy(here) != 0
+    assert await here.retrieve("f/k") == service.content[::-1], "it is still the old one"

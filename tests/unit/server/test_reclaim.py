@@ -1,0 +1,116 @@
+"""Deleting what nobody needs any more, making room on request, and how much room there is."""
+
+import asyncio
+import os
+import shutil
+from unittest.mock import patch
+
+import pytest
+
+from dfs_core.client import Client
+from dfs_core.encoding.commands import SetMember
+from dfs_core.encoding.control_messages import CollectReported, PendingFree
+from dfs_core.errors import Refused
+from dfs_core.limits import SEAL_OVERHEAD_BYTES
+from dfs_core.replication.workers import gc
+from dfs_core.server import Node, NodeConfig
+from dfs_core.server.cluster_init import init
+from dfs_core.server.cluster_join import join
+from tests.world import CHUNK, World, status_when, until
+
+pytestmark = pytest.mark.usefixtures("hurried")
+
+
+async def freeable(world: World) -> dict[str, tuple[int, int]]:
+    """Number and chunks of each kind."""
+    return {each.kind: (each.count, each.bytes // CHUNK) for each in (await world.client.free()).kinds if each.count}
+
+
+async def test_each_kind_brings_what_it_says_and_takes_nothing_else_nor_anything_while_deletion_is_held(own_world):
+    client, held = own_world.client, own_world.chunks[own_world.node.node_id].chunks
+    shared, last = os.urandom(CHUNK), os.urandom(3 * CHUNK)
+    await client.store("film", os.urandom(2 * CHUNK) + shared)
+    await client.store("film", last + shared)  # the older version has two chunks of its own
+    await client.store("gone", os.urandom(4 * CHUNK))
+    await client.remove("gone")
+    await client.store("purged", os.urandom(5 * CHUNK))
+    await client.remove("purged", purge=True)
+    assert await freeable(own_world) == {"deleted": (5, 5), "removed": (1, 4), "versions": (1, 2)}
+    assert len(held) == 15, "looking deletes nothing"
+
+    # After a forced recovery, a file that looks deleted may be one that only the lost nodes knew.
+    with (
+        patch.object(own_world.node.full.recovery, "held", "nothing is deleted until 'dfs-core recovery lift'"),
+        pytest.raises(Refused, match="recovery lift"),
+    ):
+        await client.free("deleted")
+    await client.free(["deleted"])
+    await until(lambda: len(held) == 10)
+    await client.free(["versions"])
+    await until(lambda: len(held) == 8)
+    assert [entry.key async for entry in client.history("gone")] == ["gone", "gone"]
+    await client.free(["removed"])
+    await until(lambda: len(held) == 4)
+    assert await client.retrieve("film") == last + shared
+    assert await freeable(own_world) == {}
+
+
+async def test_two_nodes_on_one_disk_offer_it_once(tmp_path):
+    """Each of them was told that it has a pebibyte. One that is away is not counted before it has reported."""
+    await asyncio.to_thread(init, tmp_path / "one", listen="127.0.0.1:0", capacity=1 << 50, copies=2)
+    async with Node(NodeConfig.load(tmp_path / "one")) as first:
+        line = await first.invite("full", 60.0)
+        await asyncio.to_thread(join, line, tmp_path / "two", listen="127.0.0.1:0", capacity=1 << 50)
+        control = str(first.ready_line["control"])
+        async with Node(NodeConfig.load(tmp_path / "two")), Client.connect(control) as client:
+            found = await status_when(client, lambda status: [peer.free > 0 for peer in status.peers] == [True, True])
+    free = shutil.disk_usage(tmp_path).free
+    assert found.room.offered_bytes == pytest.approx(free, rel=0.05)
+    assert found.room.free_bytes == pytest.approx(free / 2, rel=0.05)
+    async with (  # the other one is away, and nobody knows what it really has
+        Node(NodeConfig.load(tmp_path / "one")) as first,
+        Client.connect(str(first.ready_line["control"])) as client,
+    ):
+        found = await status_when(client, lambda status: status.room.free_bytes >= 0)
+    assert found.room.offered_bytes == pytest.approx(free, rel=0.05)
+
+
+COUNT = 5  # more than are condemned at once
+BYTES = COUNT * (CHUNK + SEAL_OVERHEAD_BYTES)
+
+
+async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_world, monkeypatch):
+    monkeypatch.setattr(gc, "CONDEMNED_AT_ONCE", 2)
+    client, vault = own_world.client, await own_world.join()
+    there = await own_world.client_of(vault)
+    await client.set_worker("collect", "pause")
+    await client.store("a", os.urandom(COUNT * CHUNK))
+    await status_when(there, lambda status: status.chunks == COUNT)
+    await client.remove("a", purge=True)
+    early = await client.collect(dry_run=True)
+    assert (early.chunks, early.pending.chunks, early.pending.bytes) == (0, COUNT, BYTES)
+    assert 86_000 < early.pending.next_s <= 86_400
+    await client.change_setting("grace_ms", 0)
+    assert await client.collect(dry_run=True) == CollectReported(COUNT, BYTES, PendingFree(COUNT, BYTES, next_s=0))
+    with patch.object(own_world.node.full.recovery, "held", "somebody forced a majority"):
+        held_back = await client.collect()
+        assert (held_back.off, held_back.pending.condemned_chunks) == ("somebody forced a majority", 0)
+    assert (await client.collect()).chunks == COUNT
+    await status_when(client, lambda status: status.pending_free == PendingFree())
+    assert own_world.chunks[own_world.node.node_id].chunks == {}
+    status = await status_when(there, lambda status: status.chunks == 0)
+    assert (status.held.chunks, status.held.bytes) == (COUNT, BYTES)
+
+
+async def test_a_node_that_is_away_delays_the_end_of_deleting_until_it_is_out(own_world):
+    client, vault = own_world.client, await own_world.join()
+    await client.set_worker("collect", "pause")
+    await client.store("a", os.urandom(COUNT * CHUNK))
+    await own_world.end(vault)
+    await client.remove("a", purge=True)
+    await client.change_setting("grace_ms", 0)
+    assert (await client.collect()).pending == PendingFree(COUNT, BYTES, COUNT, BYTES)
+    await status_when(client, lambda status: status.chunks == 0)
+    assert (await client.status()).pending_free.condemned_chunks == COUNT
+    await own_world.node.full.context.consensus.propose(SetMember(b"out", vault.node_id.digest, state="out"))
+    await status_when(client, lambda status: status.pending_free == PendingFree())

@@ -1,0 +1,148 @@
+"""Stores that do not fit, on a node with little room, and what cancelled and failed ones leave."""
+
+import asyncio
+import os
+import time
+from unittest.mock import patch
+
+import pytest
+
+from dfs_core.client import MemberChange
+from dfs_core.encoding.commands import SetMember
+from dfs_core.encoding.control_messages import SmallFile
+from dfs_core.errors import DfsError, NotEnoughCopies
+from dfs_core.limits import MIB
+from dfs_core.replication.files.writer import FileWriter
+from dfs_core.server.maintenance import aborted_uploads
+from dfs_core.transport.mesh import Mesh
+from tests.world import CHUNK, status_when, until
+
+pytestmark = pytest.mark.usefixtures("hurried")
+
+ROOM = 20 * MIB
+
+
+async def fill(world):
+    """Leave the node little room, and wait until it knows. Few chunks fill it quickly."""
+    await world.client.change_setting("chunk_bytes", MIB)
+    await world.client.change_layout(MemberChange(str(world.node.node_id), capacity=ROOM))
+    await status_when(world.client, lambda status: status.room.free_bytes <= ROOM)
+
+
+def small(key, content):
+    return SmallFile(key, os.urandom(16), 0, 0o644, content)
+
+
+def chunks(world):
+    return len(world.chunks[world.node.node_id].chunks)
+
+
+async def parts(size, first=b"", *, ends=False):
+    """So many bytes at once, and then few."""
+    yield first
+    for _ in range(size // CHUNK):
+        yield os.urandom(CHUNK)
+    while not ends:
+        yield b"x"
+        await asyncio.sleep(0.02)
+
+
+async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_early_and_leaves_nothing(own_world):
+    await fill(own_world)
+    with pytest.raises(NotEnoughCopies, match=r"21\.0 MiB do not fit: .* would be full, 1\.\d* MiB are missing"):
+        await own_world.client.store_stream(parts(MIB), "film", size=ROOM + MIB)
+    assert not chunks(own_world)
+    with pytest.raises(NotEnoughCopies, match="the rest of it does not fit"):  # of unknown size
+        await own_world.client.store_stream(parts(2 * ROOM, ends=True), "film")
+    await until(lambda: not chunks(own_world))
+    await own_world.client.store("photo", os.urandom(ROOM * 9 // 10))
+
+
+async def test_what_is_stored_already_needs_no_room(own_world):
+    await fill(own_world)
+    film, photos = os.urandom(ROOM - 5 * MIB), [os.urandom(MIB) for _ in range(4)]
+    for folder in ("first", "again"):
+        stored = await own_world.client.store_files([small(f"{folder}/{photo[:8].hex()}", photo) for photo in photos])
+        assert not any(isinstance(each, DfsError) for each in stored)
+        await own_world.client.store(f"{folder}/film", film)
+    with pytest.raises(NotEnoughCopies):
+        await own_world.client.store("other film", film[::-1])
+    with pytest.raises(NotEnoughCopies):
+        await own_world.client.store_files([small(photo[:8].hex(), photo[::-1]) for photo in photos])
+
+
+async def test_the_last_room_is_promised_once(own_world):
+    await fill(own_world)
+    first = asyncio.create_task(own_world.client.store_stream(parts(4 * MIB), "one", size=ROOM * 3 // 4))
+    await until(lambda: bool(chunks(own_world)))
+    with pytest.raises(NotEnoughCopies, match="and other stores need 1"):
+        await own_world.client.store_stream(parts(MIB), "two", size=ROOM // 2)
+    first.cancel()
+    await asyncio.gather(first, return_exceptions=True)
+    await own_world.client.store("two", os.urandom(ROOM // 2))
+
+
+async def test_a_store_waits_while_what_a_cancelled_one_has_left_is_deleted(own_world, monkeypatch):
+    known = FileWriter.known
+    monkeypatch.setattr(FileWriter, "known", lambda self, found: time.sleep(0.5) or known(self, found))
+    await fill(own_world)
+    first = asyncio.create_task(own_world.client.store_stream(parts(ROOM * 3 // 4), "one", size=ROOM * 7 // 8))
+    await until(lambda: chunks(own_world) > ROOM // MIB // 2)
+    first.cancel()
+    await until(lambda: own_world.node.full.writer.is_discarding)
+    await own_world.client.store("two", os.urandom(ROOM * 3 // 4))
+
+
+async def test_a_store_that_does_not_fit_names_first_whom_to_start(own_world):
+    """Also if the cluster does not wait for that node any more."""
+    vault = await own_world.join("vault")
+    await until(lambda: vault.node_id in own_world.node.full.context.peers.alive())
+    await own_world.end(vault)
+    later = patch.object(Mesh, "returning", return_value=frozenset())  # as after some seconds
+    with later, pytest.raises(NotEnoughCopies, match="1 of 2 needed copies"):
+        await own_world.client.store("film", os.urandom(9 * MIB))
+    await fill(own_world)
+    context = own_world.node.full.context
+    await context.consensus.propose(SetMember(bytes(16), vault.node_id.digest, state="out"))
+    await until(lambda: len(context.members.layout.storing()) == 1)
+    with later, pytest.raises(NotEnoughCopies, match=f"→ start {own_world.node.in_text(vault.node_id.short)}, or"):
+        await own_world.client.store_stream(parts(MIB), "film", size=2 * ROOM)
+
+
+async def begin(world, count, first=b""):
+    """Cancel a store when the node has so many chunks."""
+    storing = asyncio.create_task(world.client.store_stream(parts(ROOM * 3 // 4, first), "film"))
+    await until(lambda: chunks(world) >= count or storing.done())
+    storing.cancel()
+    await asyncio.gather(storing, return_exceptions=True)
+
+
+async def test_a_cancelled_store_leaves_its_room_to_others(own_world):
+    """Until somebody needs it, the same store can be repeated without sending its chunks again."""
+    held = own_world.chunks[own_world.node.node_id]
+    await fill(own_world)
+    await begin(own_world, ROOM // MIB // 2)
+    assert held.chunks
+    await status_when(own_world.client, lambda status: 0.9 * ROOM < status.room.free_bytes <= ROOM)
+    await own_world.client.store("photo", os.urandom(ROOM * 9 // 10))
+
+
+async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):
+    held, data = own_world.chunks[own_world.node.node_id].chunks, os.urandom(4 * CHUNK)
+    await own_world.client.store("film", data)
+    await own_world.client.remove("film", purge=True)
+    old = set(held)
+    await begin(own_world, len(old) + 40, data)
+    await until(lambda: own_world.node.full.discarding.left_over_bytes() > 0)
+    own_world.node.full.discarding.hurry()
+    await until(lambda: set(held) == old)
+
+
+async def test_what_many_failed_stores_have_left_is_not_remembered(own_world, monkeypatch):
+    monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
+    held = own_world.chunks[own_world.node.node_id].chunks
+    await begin(own_world, 10)
+    await until(lambda: own_world.node.full.discarding.left_over_bytes() > 0)
+    kept = len(held)
+    await begin(own_world, kept + 10)
+    await until(lambda: len(held) == kept)

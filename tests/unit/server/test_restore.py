@@ -1,0 +1,351 @@
+"""Restoring a full node from the recovery sheet and a vault, and the errors on the way."""
+
+import asyncio
+import time
+from random import Random
+from typing import cast
+from unittest.mock import AsyncMock, MagicMock
+
+import msgspec
+import pytest
+
+from dfs_core.client import Client
+from dfs_core.crypto.identity import Identity
+from dfs_core.crypto.recovery import RecoverySheet, SnapshotPointer
+from dfs_core.crypto.secrets import ClusterSecrets
+from dfs_core.encoding.admin_messages import HealthFound, HealthReport
+from dfs_core.encoding.control_messages import Drilled
+from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
+from dfs_core.errors import ChunkNotFound, DfsError, InvalidInput, NotFound, PeerUnreachable, StoreError
+from dfs_core.limits import SNAPSHOTS_KEPT
+from dfs_core.model.ids import Address, ClusterId, NodeId
+from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.server.cluster_init import init
+from dfs_core.server.config import IDENTITY_NAME
+from dfs_core.server.recovery import restore_drill, service
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.server.recovery.restore import ClusterLives, drill, restore, restore_secrets
+from dfs_core.server.recovery.surviving_nodes import Survivor, Survivors
+from dfs_core.server.recovery.vault_snapshots import ROOTS_AT_ONCE, Places, VaultSnapshots
+from dfs_core.server.recovery.vault_sources import Arrival
+from dfs_core.store.data_dir import DataFolder
+from dfs_core.transport.link import Link
+from dfs_core.transport.mesh import DialResult
+from tests.support.lost_cluster import LostCluster
+from tests.world import until
+
+
+@pytest.fixture
+async def cluster(tmp_path, monkeypatch):
+    monkeypatch.setattr(service, "LOOK_S", 0.05)  # the vault notices a restored node at once
+    async with LostCluster(tmp_path) as made:
+        yield made
+
+
+async def restored(cluster, name="new", addresses=None, **how):
+    """By default from the vault, and somebody agrees."""
+    addresses = [cluster.vault_address] if addresses is None else addresses
+    usual = {"agree": lambda _: True, "listen": "127.0.0.1:0", "capacity": 1 << 32}
+    return await asyncio.to_thread(restore, cluster.sheet, cluster.folder / name, addresses, **(usual | how))
+
+
+async def test_a_restored_cluster_continues_with_a_new_node_once_somebody_agrees(cluster):
+    lost = str(cluster.full.node_id)
+    async with Client.connect(str(cluster.full.ready_line["control"])) as client:
+        key = await client.create_access("web", key_id="minioadmin", secret="minio secret")
+    await cluster.take_snapshot()
+    await cluster.lose_full_node()
+    with pytest.raises(InvalidInput, match="nothing was restored"):
+        await restored(cluster, agree=lambda _: False)
+    assert not (cluster.folder / "new").exists()
+    asked = MagicMock(return_value=True)
+    made = await restored(cluster, agree=asked)
+    assert made.node_id != lost
+    (found,) = asked.call_args.args
+    assert (found.number, found.keys, found.lost, found.passed_over) == (2, 1, (lost,), ())
+    assert found.newest_ms > 0
+    node = await cluster.start("new")
+    await until(lambda: bool(node.context.peers.alive()))
+    assert await node.retrieve("file") == cluster.data
+    async with Client.connect(str(node.ready_line["control"])) as client:
+        assert await client.find_access("minioadmin") == key
+    assert [str(voter) for voter in node.voters] == [made.node_id]
+    states = {str(member.node): member.state for member in node.full.catalog.layout().members}
+    assert states[lost] == "removed"
+    await until(lambda: cluster.vault.context.members.revision == node.context.members.revision)
+
+
+async def test_what_stands_in_the_way_of_the_newest_snapshot_is_named(cluster, monkeypatch):
+    """A vault is silent, earlier states cannot be listed, and the newest snapshot is nowhere."""
+    known, silent = cluster.vault.context.members.known, Identity.from_seed(b"\x07" * 32)
+    (vault,) = [each for each in known.members if each.role == "vault"]
+    other = msgspec.structs.replace(
+        vault, node=silent.node_id.digest, certificate=silent.certificate, addresses=["127.0.0.1:1"]
+    )
+    pointer = cluster.full.full.recovery.book.pointers[0]
+    identity = Identity.from_pem((cluster.place / "identity" / IDENTITY_NAME).read_bytes())
+    nowhere = SnapshotPointer(pointer.cluster, 1, 0, 2, pointer.taken_at + 5, Address(b"n" * 32), 100, 100, b"").signed(
+        identity
+    )
+    cluster.vault.pointers.add(nowhere)
+    await cluster.lose_full_node()
+    longer = msgspec.structs.replace(known, revision=known.revision + 1, members=[*known.members, other])
+    assert cluster.vault.context.members.offer(longer)
+
+    async def cut_off(_):
+        raise PeerUnreachable("the vault", "the link was lost")
+
+    monkeypatch.setattr(Survivors, "arrivals", cut_off)
+    made = await restored(cluster)
+    assert (made.snapshot.number, made.snapshot.silent) == (1, (str(silent.node_id),))
+    assert "snapshot 2" in made.snapshot.passed_over[0]
+    monkeypatch.setattr(PointerBook, "pointers", ())
+    with pytest.raises(NotFound, match="no catalog snapshot"):
+        await restored(cluster, "again")
+
+
+async def test_nothing_is_restored_beside_a_running_full_node_or_without_a_vault(cluster):
+    asked = MagicMock()
+    answer = await restored(cluster, addresses=[cluster.full_address], agree=asked)
+    assert isinstance(answer, ClusterLives)
+    assert (answer.node, asked.called) == (str(cluster.full.node_id), False)
+    assert answer.line.startswith("dfs1-")
+    with pytest.raises(InvalidInput, match="--from"):
+        await restored(cluster, addresses=[])
+    with pytest.raises(PeerUnreachable, match="127"):
+        await restored(cluster, addresses=["127.0.0.1:1"])
+    assert not (cluster.folder / "new").exists(), "its own files are deleted"
+    with pytest.raises(StoreError):
+        await restored(cluster, "n2")
+
+
+async def test_remaining_nodes_are_known_by_the_sheet_of_their_cluster_only(cluster):
+    port = cluster.vault_address.rpartition(":")[2]
+    async with Survivors(cluster.sheet) as survivors:
+        await survivors.ask([cluster.vault_address, cluster.vault_address, cluster.full_address])
+        await survivors.ask([f"localhost:{port}"])
+        roles = {survivor.role: survivor.node for survivor in survivors.found}
+        assert roles == {"vault": cluster.vault.node_id, "full": cluster.full.node_id}
+        assert len(survivors.found) == len(survivors.members) == 2, "each counts once"
+        assert [survivor.role for survivor in survivors.full_nodes] == ["full"]
+        (pointer,) = survivors.pointers()
+        assert pointer.number == 1
+        assert Address.of(await survivors.fetch(pointer.root)) == pointer.root
+        with pytest.raises(ChunkNotFound):
+            await survivors.fetch(Address(b"n" * 32))
+    other = RecoverySheet(cluster.sheet.cluster, ClusterSecrets({1: b"o" * 32}, 1))
+    for sheet in (other, RecoverySheet(ClusterId(b"f" * 16), cluster.sheet.secrets)):
+        async with Survivors(sheet) as survivors:
+            await survivors.ask([cluster.vault_address, "127.0.0.1:1"])
+            assert survivors.found == []
+            assert set(survivors.silent) == {cluster.vault_address, "127.0.0.1:1"}
+            with pytest.raises(PeerUnreachable, match=f"this one belongs to cluster {sheet.cluster}"):
+                await survivors.ask_known([])
+
+
+async def test_roots_of_a_far_vault_are_fetched_together(tmp_path):
+    roots = [Arrival(Address(bytes([number]) * 32), 0) for number in range(ROOTS_AT_ONCE + 1)]
+    under_way, all_asked, told = [], asyncio.Event(), []
+
+    class FarVault:
+        async def arrivals(self):
+            return roots
+
+        async def fetch(self, address, *, verify=True):
+            under_way.append(address)
+            if len(under_way) == ROOTS_AT_ONCE:
+                all_asked.set()
+            await all_asked.wait()
+            raise ChunkNotFound(str(address))
+
+    sheet = RecoverySheet(ClusterId(b"c" * 16), ClusterSecrets({1: b"s" * 32}, 1))
+    async with asyncio.timeout(20):
+        with pytest.raises(NotFound):
+            past = VaultSnapshots(sheet, Places([FarVault()]), tmp_path)
+            await past.find_states(lambda done, count: told.append((done, count)))
+    assert told == [(0, len(roots)), (ROOTS_AT_ONCE, len(roots))]
+
+
+async def test_a_sheet_of_before_a_rotation_opens_nothing_once_the_vaults_know(cluster):
+    reports, vault = cluster.full.full.context.reports, cluster.vault.node_id
+    async with await Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.rotate_secret()
+    await until(lambda: reports[vault].secret_epoch == 2)
+    await cluster.lose_full_node()
+    with pytest.raises(DfsError, match="accepts this recovery sheet"):
+        await restored(cluster)
+
+
+async def test_a_full_node_in_foreign_hands_is_ignored_and_removed(cluster):
+    """It answers, and would invite this machine to its own cluster."""
+    full, vault, both = cluster.full, cluster.vault, [cluster.full_address, cluster.vault_address]
+    made = await restored(cluster, addresses=both, ignores_full_nodes=True)
+    assert made.snapshot.lost == (str(full.node_id),)
+    node = await cluster.start("new")
+    await until(lambda: node.context.peers.alive() == {vault.node_id})
+    assert await node.retrieve("file") == cluster.data
+    await until(lambda: full.node_id not in vault.context.peers.alive())
+
+
+@pytest.mark.parametrize(("name", "is_missing"), [("cluster", True), ("cluster", False), ("epoch", False)])
+def test_only_missing_or_damaged_secrets_are_restored_as_the_error_says(tmp_path, name, is_missing):
+    home = tmp_path / "a node"
+    sheet = RecoverySheet.parse(init(home, capacity=1 << 32).recovery_sheet)
+    both = ClusterSecrets({**sheet.secrets.epochs, 2: bytes(32)}, 1)
+    assert not restore_secrets(sheet, home)
+    with DataFolder.open(home) as folder:
+        Keyring(folder).hold(2, bytes(32))
+    (path,) = (home / "secrets").glob(f"{name}*")
+    if is_missing:
+        path.unlink()
+    else:
+        path.write_bytes(path.read_bytes()[:-3])
+    with DataFolder.open(home) as folder, pytest.raises(StoreError) as raised:
+        Keyring(folder)
+    assert f"{path}: the secrets document is damaged" in str(raised.value) or is_missing
+    assert f"dfs-core recovery restore SHEET --data-dir '{home}'" in str(raised.value)
+    assert restore_secrets(RecoverySheet(sheet.cluster, both), home)
+    with DataFolder.open(home) as folder:
+        assert {Keyring(folder).held(number, both.hash(number)) for number in (1, 2)} == set(both.epochs.values())
+    assert len([*home.glob("quarantine/*")]) == (not is_missing), "a damaged file is kept"
+    assert not restore_secrets(sheet, home)
+    with pytest.raises(InvalidInput, match="of cluster"):
+        restore_secrets(RecoverySheet(ClusterId(b"o" * 16), both), home)
+
+
+def chunks_of(cluster, key):
+    """The addresses of a file's chunks."""
+    catalog = cluster.full.full.catalog
+    version = catalog.current(key)
+    addresses = b"".join(page.addresses for page in catalog.pages(version.version_id))
+    return [addresses[at : at + 32].hex() for at in range(0, len(addresses), 32)]
+
+
+async def rehearsed(cluster, sample=None):
+    return await asyncio.to_thread(drill, cluster.sheet, [cluster.vault_address], sample=sample, chances=Random(1))
+
+
+async def test_a_drill_reads_all_files_or_a_sample_from_vaults_only(cluster):
+    found = await rehearsed(cluster)
+    assert (found.ok, found.read, found.read_bytes, found.snapshot.keys) == (True, 1, len(cluster.data), 1)
+    assert found.snapshot.taken_ms >= found.snapshot.newest_ms > 0
+    assert (await rehearsed(cluster, 0)).read == 0
+    for address, error in ((cluster.full_address, NotFound), ("127.0.0.1:1", PeerUnreachable)):
+        with pytest.raises(error):
+            await asyncio.to_thread(drill, cluster.sheet, [address], sample=None, chances=Random(1))
+    old = chunks_of(cluster, "file")
+    await cluster.full.store("file", b"newer " + cluster.data)
+    await cluster.take_snapshot()
+    for addresses, lost in ((old, [("file", False)]), (chunks_of(cluster, "file"), [("file", True), ("file", False)])):
+        for address in addresses:
+            del cluster.vault_chunks[Address.parse(address)]
+        found = await rehearsed(cluster, 0)
+        assert not found.ok
+        assert sorted((each.key, each.current) for each in found.snapshot.lost_files) == sorted(lost)
+
+
+async def test_a_damaged_or_missing_chunk_affects_only_its_file(cluster):
+    """The root of a snapshot is a single chunk; if it is damaged, the previous snapshot is used."""
+    await cluster.take_snapshot()
+    of_the_file, chunks = chunks_of(cluster, "file"), dict(cluster.vault_chunks)
+    await cluster.lose_full_node()
+    for address, chunk in chunks.items():
+        for damage in (None, bytes(len(chunk))):
+            del cluster.vault_chunks[address]
+            cluster.vault_chunks |= {} if damage is None else {address: damage}
+            found = await rehearsed(cluster)
+            assert found.ok is (str(address) not in of_the_file), address
+            assert {key for key, _ in found.failed} == (set() if found.ok else {"file"})
+            cluster.vault_chunks[address] = chunk
+
+
+async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster):
+    for number in range(5):
+        await cluster.full.store(f"folder/{number}", bytes([number]) * 5000)
+    upkeep = cluster.full.full.recovery.upkeep
+    await upkeep.take()
+    async with await Client.connect(str(cluster.full.ready_line["control"])) as client:
+        await client.remove("folder", prefix=True, purge=True)
+    last = 2 + SNAPSHOTS_KEPT  # so the vault has no pointer to the states before
+    for _ in range(SNAPSHOTS_KEPT):
+        await upkeep.take()
+    await until(lambda: cluster.full.full.recovery.known(cluster.vault.node_id) == last)
+    await cluster.lose_full_node()
+    made = await restored(cluster)
+    assert (made.snapshot.number, made.snapshot.keys, made.snapshot.removed_later) == (2, 6, 5)
+    newest = await restored(cluster, "newest", at_ms=int(time.time() * 1000))
+    assert (newest.snapshot.number, newest.snapshot.keys) == (last, 1)
+    with pytest.raises(NotFound, match="so old"):
+        await restored(cluster, "oldest", at_ms=1)
+
+
+@pytest.mark.usefixtures("hurried")
+async def test_what_is_stored_after_a_restore_to_an_earlier_state_survives_the_next_loss(cluster):
+    moment = int(time.time() * 1000)
+    for number in range(3):  # later states, whose numbers and versions are given out again
+        await cluster.full.store("given up", b"%d" % number)
+        await cluster.take_snapshot()
+    for _ in range(2):  # the second time before there is another snapshot
+        await cluster.come_back()
+        assert await cluster.full.retrieve("given up") == b"2"
+    versions = set()
+    for content in (b"one", b"two"):
+        await cluster.come_back(at_ms=moment)
+        assert cluster.full.full.catalog.current("given up") is None
+        versions.add((await cluster.full.store("later", content)).version)
+        await cluster.take_snapshot()
+    assert len(versions) == 2
+    await cluster.come_back()
+    assert await cluster.full.retrieve("later") == b"two"
+    assert cluster.full.full.catalog.current("given up") is None, "its owner has chosen another state"
+
+
+async def test_a_full_node_that_no_vault_knows_does_not_stop_a_restore():
+    class Guest:
+        def __init__(self, node):
+            self.peer, self.closed = node, False
+
+        async def close(self, reason):
+            self.closed = True
+
+    def survivor(number, *members):
+        records = [MemberRecord(bytes([node]) * 32, b"", role, "", 0, "joined", []) for node, role in members]
+        link = cast(Link, Guest(NodeId(bytes([number]) * 32)))
+        return Survivor(f"address {number}", link, MembersKnown(number, 1, records), [])
+
+    survivors = Survivors(RecoverySheet(ClusterId(b"c" * 16), ClusterSecrets({1: b"s" * 32}, 1)))
+    member, stranger = survivor(2, (2, "full"), (3, "vault")), survivor(9, (9, "full"))
+    survivors.found = [stranger]
+    await survivors.drop_strangers()
+    assert survivors.full_nodes == [stranger], "without a vault, nobody knows better"
+    survivors.found = [survivor(3, (2, "full"), (3, "vault")), member, stranger]
+    await survivors.drop_strangers()
+    assert survivors.full_nodes == [member]
+    assert "no vault knows it" in survivors.silent["address 9"]
+
+
+@pytest.mark.usefixtures("hurried")
+async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_result(cluster, monkeypatch):
+    """Nobody is told that it failed before the vaults have everything, or because of a router."""
+    monkeypatch.setattr(restore_drill, "FIRST_S", 0.0)
+    worker = cluster.full.full.drilling
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.full.healing.board, "seen", lambda: HealthFound(HealthReport(), "HEALTHY", [], 0.0))
+        assert not await worker.step(), "health does not promise anything yet"
+    await until(lambda: cluster.full.health.report.vaults.restorable)
+    with monkeypatch.context() as patch:
+        patch.setattr(restore_drill, "AGAIN_S", 0.0)
+        patch.setattr(cluster.full.context.peers, "reach", AsyncMock(return_value=DialResult(failure="no answer")))
+        assert not await worker.step()
+    assert (worker.last, f"cannot dial {cluster.vault.node_id.short}" in worker.figures.detail) == (Drilled(), True)
+    assert await worker.step()
+    assert (worker.last.ok, worker.last.files, worker.last.read) == (True, 1, 1), worker.last
+    assert not await worker.step(), "the next one is due in a week"
+    await until(lambda: cluster.vault.health.report.vaults.drilled == worker.last)
+    assert "could restore all 1 files" in cluster.vault.health.report.vaults.text
+    await cluster.vault.hold.update_alarms()
+    await until(lambda: "earlier states since" in cluster.vault.health.report.vaults.text)
+    monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
+    cluster.vault_chunks.clear()
+    assert await worker.step()
+    assert not worker.last.ok and worker.last.text

@@ -1,0 +1,249 @@
+"""What a node remembers of its peers: when they started, who has its own identity, and who often goes and returns."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown, Met
+from dfs_core.errors import StoreFull
+from dfs_core.model.ids import NodeId
+from dfs_core.model.incarnation import REMOVED, is_for_good
+from dfs_core.replication.log.members import MemberList
+from dfs_core.server.members.return_grace import OFTEN, Returns
+from dfs_core.server.members.rollback_check import EXPELLED_LOOKS, LOOK_S, SAVE_PERIOD_S, RollbackCheck
+from dfs_core.transport.hello import Hello
+from tests.support.clock import ManualClock
+from tests.support.context import context
+
+ME, OTHER, THIRD, VAULT = (NodeId(letter * 32) for letter in (b"m", b"o", b"t", b"v"))
+NONCE = b"my own nonce 123"
+FORCED = "refused: it is of generation 0 of the log, and a forced recovery went on without it as generation 1"
+
+
+class Bench:
+    """The check of one node, and its links: why some are down, and which ones were closed."""
+
+    def __init__(self, state):
+        self.state = state
+        self.facts: Any = SimpleNamespace(node=ME, role="full", boot=5, reports={}, alarms=[], met_voters=None)
+        roles = {ME: "full", OTHER: "full", THIRD: "full", VAULT: "vault"}
+        records = [MemberRecord(node.digest, b"", role, "", 1, "joined", [], 1) for node, role in roles.items()]
+        self.members = MemberList(MembersKnown(1, 3, records))
+        self.down: dict[NodeId, str] = {}
+        self.shut: list[tuple[NodeId, bytes]] = []
+        self.clock = ManualClock()
+        self.standing = self.again()
+
+    def why_down(self, node):
+        return self.down.get(node, "")
+
+    def shut_out(self, node, nonce, reason):
+        assert reason.startswith("refused: ")
+        self.shut.append((node, nonce))
+
+    def again(self):
+        return RollbackCheck(self.state, self.facts, NONCE, self.members)
+
+    def meet(self, node, boot, nonce=b"n", term=1, log_end=10, *, by=None):
+        """`by`: the check of another start."""
+        return (by or self.standing).judge(node, Hello(boot=boot, boot_nonce=nonce, term=term, log_end=log_end))
+
+    def report(self, node, boot=1, log_term=0, applied=0, met=None):
+        report = SimpleNamespace(boot=boot, log_term=log_term, applied=applied, met=met or [])
+        self.facts.reports[node] = report
+        self.standing.read_reports(self)
+
+
+@pytest.fixture
+def bench(state):
+    return Bench(state)
+
+
+async def test_known_starts_of_members_survive_a_restart(bench):
+    assert bench.meet(OTHER, 3) == ""
+    running = asyncio.create_task(bench.standing.run(bench, bench.clock))
+    await bench.clock.sleeping()
+    assert "start 3 was met" in bench.meet(OTHER, 2, by=bench.again())
+    bench.report(OTHER, boot=3, log_term=2, applied=500)
+    bench.clock.advance(SAVE_PERIOD_S - 1.0)
+    await bench.clock.sleeping()
+    assert bench.meet(OTHER, 4, b"x", term=2, by=bench.again()) == "", "progress is saved at intervals"
+    bench.clock.advance(1.0)
+    await bench.clock.sleeping()
+    assert "durable up to 500" in bench.meet(OTHER, 4, b"x", term=2, by=bench.again())
+    assert bench.meet(OTHER, 4, b"x", term=2, log_end=500, by=bench.again()) == ""
+    running.cancel()
+
+
+async def test_a_full_disk_only_delays_saving_known_starts(bench):
+    """A regression: a killed peer returned while the disk was full."""
+    bench.meet(OTHER, 3)
+    with patch.object(bench.state, "put", side_effect=StoreFull("no room")):
+        running = asyncio.ensure_future(bench.standing.run(bench, bench.clock))
+        await bench.clock.sleeping()
+    assert bench.meet(OTHER, 2, by=bench.again()) == ""
+    bench.clock.advance(LOOK_S)
+    await bench.clock.sleeping()
+    assert "start 3 was met" in bench.meet(OTHER, 2, by=bench.again())
+    running.cancel()
+
+
+def test_a_vault_is_checked_by_its_start_number_only_and_a_hello_without_a_nonce_not_at_all(bench):
+    assert bench.meet(VAULT, 2, term=0, log_end=0) == ""
+    bench.report(VAULT, boot=2, applied=77)  # the revision of its member list
+    assert bench.meet(VAULT, 3, b"x", term=0, log_end=0) == ""
+    assert bench.meet(VAULT, 2, term=0, log_end=0) != ""
+    assert bench.standing.judge(VAULT, Hello(boot=0)) == ""
+
+
+@pytest.mark.parametrize(("role", "said"), [("vault", True), ("full", False)])
+def test_a_restored_node_with_one_vault_gets_working_advice(bench, role, said):
+    """There may be no other full node to remove it or to invite it again."""
+    bench.facts.role = role
+    assert bench.meet(OTHER, 7) == ""
+    reason = bench.meet(OTHER, 6)
+    assert ("if no full node is left, run 'dfs-core recovery restore'" in reason) == said
+    assert is_for_good(reason)
+
+
+def test_links_to_an_outdated_process_of_a_node_are_closed(bench):
+    bench.meet(THIRD, 3)
+    bench.report(VAULT, met=[Met(THIRD.digest, 9, b"x")])
+    assert bench.shut == [], "a vault's report does not count"
+    bench.report(OTHER, met=[Met(THIRD.digest, 4, b"x")])
+    assert bench.shut == [(THIRD, b"x")]
+    bench.report(OTHER, met=[Met(THIRD.digest, 4, b"y")])
+    assert bench.shut[1:] == [(THIRD, b"")], "of two processes with one number both stop"
+    assert bench.standing.met_voters([THIRD.digest, OTHER.digest]) == []
+
+
+def test_reports_contain_the_known_starts_of_the_voters(bench):
+    bench.meet(THIRD, 3, b"t")
+    bench.meet(VAULT, 3)
+    assert bench.facts.met_voters([ME.digest, THIRD.digest]) == [Met(THIRD.digest, 3, b"t")]
+
+
+@pytest.mark.parametrize("met", [Met(ME.digest, 6, b"x"), Met(ME.digest, 5, b"x")])
+def test_a_node_reports_another_process_with_its_identity(bench, met):
+    bench.report(OTHER, met=[Met(ME.digest, 5, NONCE), Met(ME.digest, 4, b"old")])
+    assert bench.standing.alarms() == []
+    bench.report(OTHER, met=[met])
+    bench.report(OTHER, met=[met])
+    (alarm,) = bench.standing.alarms()
+    assert "another process runs on a copy of this folder" in alarm
+
+
+def test_a_refused_node_shows_who_refuses_it_and_why(bench, caplog):
+    for node in (OTHER, THIRD):
+        bench.down[node] = "10.0.0.1:7420: it said goodbye: refused: its disk went back"
+    bench.down[VAULT] = "10.0.0.1:7420: refused: what this node said of another one"
+    for _ in range(3):
+        bench.standing.read_reports(bench)
+    both = f"{str(OTHER)[:12]}, {str(THIRD)[:12]}: this node is refused: its disk went back"
+    assert bench.facts.alarms[0]() == [both]
+    assert [entry.message for entry in caplog.records] == [both], "said once"
+    bench.down.clear()
+    bench.standing.read_reports(bench)
+    assert bench.standing.alarms() == []
+
+
+def refuse(bench, *nodes, reason=REMOVED):
+    """Exactly these nodes refuse this node from now on."""
+    bench.down = dict.fromkeys(nodes, f"10.0.0.1:7420: it said goodbye: {reason}")
+
+
+@pytest.mark.parametrize(
+    ("nodes", "refusal", "looks", "said"),
+    [
+        ((OTHER, THIRD), REMOVED, EXPELLED_LOOKS, "it was removed from the cluster"),
+        ((OTHER,), FORCED, 1, "went on without it as generation 1"),
+    ],
+)
+async def test_a_node_refused_by_most_full_nodes_or_by_one_of_a_later_generation_is_expelled(
+    bench, nodes, refusal, looks, said
+):
+    expelled = asyncio.ensure_future(bench.standing.expelled())
+    refuse(bench, *nodes, reason=refusal)
+    for _ in range(looks):
+        await asyncio.sleep(0)
+        assert not expelled.done()
+        bench.standing.read_reports(bench)
+    assert said in await expelled
+
+
+async def test_weak_or_temporary_refusals_expel_no_node(bench):
+    expelled = asyncio.ensure_future(bench.standing.expelled())
+    for change in (
+        lambda: refuse(bench, OTHER, VAULT),
+        lambda: refuse(bench, VAULT, reason=FORCED),
+        lambda: refuse(bench, OTHER, THIRD, reason="it is banned here for a while"),
+        lambda: refuse(bench),
+    ):
+        refuse(bench, OTHER, THIRD)
+        for _ in range(EXPELLED_LOOKS - 1):
+            bench.standing.read_reports(bench)
+        change()
+        for _ in range(EXPELLED_LOOKS):
+            bench.standing.read_reports(bench)
+    await asyncio.sleep(0)
+    assert not expelled.done()
+    expelled.cancel()
+
+
+LAPTOP, NAS = NodeId(b"l" * 32), NodeId(b"n" * 32)
+DAY_S = 86_400.0
+
+
+class World:
+    """Members whose state a test sets, and what was saved."""
+
+    def __init__(self):
+        self.clock, self.kept = ManualClock(), {}
+        self.listeners: list = []
+        self.placed = [SimpleNamespace(node=NAS)]
+        self.layout = SimpleNamespace(members=[], storing=lambda: self.placed)
+        self.returns = self.start()
+
+    def start(self):
+        members = SimpleNamespace(layout=self.layout, listen=self.listeners.append)
+        state = SimpleNamespace(get=self.kept.get, put=self.kept.__setitem__)
+        return Returns(context(members=members, clock=self.clock), state, kept_s=DAY_S)
+
+    async def night(self):
+        """The laptop sleeps for eight hours."""
+        for state, hours in (("out", 8), ("joined", 16)):
+            known = SimpleNamespace(members=[SimpleNamespace(node=LAPTOP.digest, state=state)])
+            for listener in self.listeners:
+                listener(known)
+            self.clock.advance(hours * 3600)
+        await asyncio.sleep(0.05)  # it is saved in a thread
+
+    def spares(self, free=50):
+        return self.returns.spares(lambda: {NAS: SimpleNamespace(free=free, capacity=100)})
+
+
+async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_space():
+    world = World()
+    assert world.spares() == frozenset(), "no node was away: what is misplaced goes at once"
+    await world.night()
+    assert world.spares() == {NAS}
+    assert world.spares(free=10) == frozenset()
+    placed, world.placed = world.placed, []
+    assert world.spares() == frozenset(), "a draining node is emptied all the same"
+    world.placed = placed
+    assert world.start().spares(lambda: {NAS: SimpleNamespace(free=50, capacity=100)}) == {NAS}, "also after a restart"
+    world.clock.advance(DAY_S)
+    assert world.spares() == frozenset()
+
+
+async def test_a_node_that_often_goes_and_comes_back_has_a_habit():
+    world = World()
+    for _ in range(OFTEN):
+        assert not world.returns.is_habit(LAPTOP)
+        await world.night()
+    assert world.returns.is_habit(LAPTOP) and not world.returns.is_habit(NAS)
+    world.clock.advance(30 * DAY_S)
+    assert not world.returns.is_habit(LAPTOP)

@@ -1,0 +1,159 @@
+"""A vault decides by its own settings, its own marker and its own eyes."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+from msgspec import structs
+
+from dfs_core.encoding.peer_messages import MemberRecord, MembersKnown
+from dfs_core.errors import ConfigError, StoreError
+from dfs_core.limits import PACKED_BYTES_MAX
+from dfs_core.model.ids import Address, ClusterId, NodeId
+from dfs_core.replication.events import EventBus
+from dfs_core.replication.log.members import MemberList
+from dfs_core.server.config import NodeConfig
+from dfs_core.server.maintenance.vault_hold import DAY_S, HOLD_S_DEFAULT, SNAPSHOTS_BYTES, VaultHold, with_hold
+from dfs_core.store import data_dir as folders
+from dfs_core.store.data_dir import HOLDING, PLAIN, DataFolder, Marker
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, read_roots
+from dfs_core.store.local_backend import FileChunkStore
+from dfs_core.store.memory import MemoryChunkStore
+from tests.support.clock import ManualClock
+from tests.support.context import context
+
+CAPACITY_BYTES = 20 * SNAPSHOTS_BYTES
+ME = NodeId(b"m" * 32)
+
+
+def made(path, format_, role="vault"):
+    with DataFolder.create(path) as folder:
+        folder.commit(Marker(ClusterId(b"c" * 16), ME, role, CAPACITY_BYTES, format_))
+    return path
+
+
+async def held_for(path, clock=None, **settings):
+    """The hold in seconds after a start with these settings; None: there is none."""
+    with DataFolder.open(path) as folder:
+        store = await with_hold(MemoryChunkStore(), folder, NodeConfig(path, **settings), clock or ManualClock())
+        await store.close()
+        return store.index.hold_s if isinstance(store, HoldingStore) else None
+
+
+async def test_new_vaults_hold_for_30_days_and_the_last_setting_survives_its_loss(tmp_path):
+    path = made(tmp_path, HOLDING)
+    assert await held_for(path) == HOLD_S_DEFAULT == 30 * DAY_S
+    assert await held_for(path, hold="90d") == 90 * DAY_S
+    assert await held_for(path) == 90 * DAY_S, "node.toml was lost"
+    assert await held_for(path, hold="off") == 0
+
+
+async def test_an_older_vault_gets_a_hold_by_its_setting_and_then_no_older_program_starts_it(tmp_path, monkeypatch):
+    path = made(tmp_path, PLAIN)
+    assert await held_for(path) is None
+    assert await held_for(path, hold="off") is None
+    assert await held_for(path, capacity="1T") is None
+    assert (path / "marker").read_bytes().startswith(b"dfsF1")
+    assert await held_for(path, hold="7d") == 7 * DAY_S
+    assert await held_for(path) == 7 * DAY_S
+    monkeypatch.setattr(folders, "FORMAT", 1)  # as the released program has it
+    with pytest.raises(StoreError, match="newer dfs"):
+        DataFolder.open(path)
+    (path / "marker").write_bytes(b"")
+    with pytest.raises(StoreError):  # nor by the marker's copy
+        DataFolder.open(path)
+
+
+async def test_a_full_node_has_no_hold(tmp_path):
+    path = made(tmp_path, PLAIN, "full")
+    assert await held_for(path, capacity="1T") is None, "DFS_CAPACITY is still set from its init"
+    with pytest.raises(ConfigError, match="a setting of vaults"):
+        await held_for(path, hold="30d")
+
+
+async def test_a_damaged_index_is_set_aside_and_begun_anew(tmp_path):
+    path = made(tmp_path, HOLDING)
+    await held_for(path)
+    (path / HELD_NAME).write_bytes(b"damage " * 1000)
+    assert await held_for(path) == HOLD_S_DEFAULT
+    assert any(each.name.startswith(HELD_NAME) for each in (path / "quarantine").iterdir())
+
+
+async def test_the_vault_itself_tells_that_much_was_deleted_that_it_is_full_alone_or_hears_nothing_new(tmp_path):
+    clock, near, full = ManualClock(), set[NodeId](), NodeId(b"f" * 32)
+    peers = SimpleNamespace(alive=lambda: near)
+    facts = SimpleNamespace(node=ME, hold_s=-1.0, alarms=[], snapshot=1)
+    records = [
+        MemberRecord(node.digest, b"", role, "", CAPACITY_BYTES, "joined", [])
+        for node, role in ((ME, "vault"), (full, "full"))
+    ]
+    members = MemberList(MembersKnown(1, 3, records))
+    events = EventBus(clock)
+    with DataFolder.open(made(tmp_path, HOLDING)) as folder:
+        chunks = MemoryChunkStore()
+        store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
+        hold = VaultHold(context(node=ME, events=events, clock=clock, members=members, peers=peers), store, facts)
+
+        async def told(seconds=0.0, node=full):
+            """What it says when this node is near."""
+            near.clear()
+            near.add(node)
+            clock.advance(seconds)
+            await store.save()
+            await hold.update_alarms()
+            return " | ".join(facts.alarms[0]())
+
+        assert await told() == "" and facts.hold_s == HOLD_S_DEFAULT
+        store.index.hold({Address.of(b"snapshots"): SNAPSHOTS_BYTES}, store.up_s)
+        assert await told(1) == "", "replaced snapshots are ordered away all the time"
+        store.index.hold({Address.of(b"files"): SNAPSHOTS_BYTES}, store.up_s)
+        assert "100% of what this vault has was ordered away" in await told(1)
+        assert await told(DAY_S) == ""
+        store.set_capacity(0)
+        assert "full" in await told()
+        store.set_capacity(CAPACITY_BYTES)
+        assert await told(DAY_S - 60) == ""
+        assert "no new catalog snapshot for two days" in await told(60)
+        facts.snapshot = 2
+        assert await told() == ""
+        assert "no full node" in await told(3601, ME)
+        assert await told() == ""
+        members.offer(MembersKnown(2, 3, [structs.replace(records[0], capacity=CAPACITY_BYTES + 1)]))
+        assert "--capacity" in await told()
+        await store.close()
+
+
+@pytest.mark.parametrize("packed_bytes", [-1, PACKED_BYTES_MAX])
+async def test_a_vault_finds_all_snapshots_among_its_chunks(tmp_path, packed_bytes):
+    clock, roots = ManualClock(), {Address.of(root): root for root in (b"dfsN1 %d" % number for number in range(3))}
+    with DataFolder.open(made(tmp_path, HOLDING)) as folder:
+        chunks = await FileChunkStore.open(tmp_path, packed_bytes=packed_bytes)
+        await chunks.put_many([*roots.items(), (Address.of(b"another"), b"another")])
+        store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
+        facts = SimpleNamespace(node=ME, snapshot=0, alarms=[], config=NodeConfig(tmp_path))
+        alone = {"members": MemberList(MembersKnown(1, 3, [])), "peers": SimpleNamespace(alive=frozenset)}
+        hold = VaultHold(context(events=EventBus(clock), clock=clock, **alone), store, facts)
+        finding = asyncio.create_task(hold.run())
+        while not store.index.notes.are_complete:
+            await asyncio.sleep(0.001)
+            clock.advance(1)
+        assert {root.address for root in read_roots(tmp_path / HELD_NAME)} == roots.keys()
+        finding.cancel()
+        await store.close()
+
+
+async def test_snapshots_that_came_before_the_hold_are_recorded_at_the_start(tmp_path):
+    clock, chunks, root = ManualClock(), MemoryChunkStore(), b"dfsN1 and what follows"
+    await chunks.put(Address.of(root), root)
+    facts = SimpleNamespace(alarms=[])
+    with DataFolder.open(made(tmp_path, HOLDING)) as folder:
+        store = await with_hold(chunks, folder, NodeConfig(tmp_path), clock)
+        hold = VaultHold(context(events=EventBus(clock), clock=clock, members=None, peers=None), store, facts)
+        for _ in range(2):
+            await hold.note_known_roots({Address.of(root): len(root), Address.of(b"on another vault"): 100})
+            (found,) = read_roots(tmp_path / HELD_NAME)
+            assert (found.address, found.age_s) == (Address.of(root), store.up_s), "the first record counts"
+            clock.advance(100)
+            await store.save()
+        await store.close()

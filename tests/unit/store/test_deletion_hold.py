@@ -1,0 +1,406 @@
+"""What a vault is ordered to delete stays for its hold, whatever happens meanwhile, and then goes."""
+
+import asyncio
+import math
+from contextlib import nullcontext
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+
+from dfs_core.crypto.recovery import ROOT_MARKER
+from dfs_core.errors import ChunkNotFound, StoreFull
+from dfs_core.model.ids import Address
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.store.deletion_hold_index import HELD_NAME, HeldIndex, read_roots
+from dfs_core.store.memory import MemoryChunkStore
+from dfs_core.store.open import open_store
+from dfs_core.store.vault_reader import open_past
+from tests.support.clock import ManualClock
+
+TEA, MILK = Address.of(b"tea"), Address.of(b"milk")
+HOLD_S = 1000.0
+ROOT = ROOT_MARKER + b" a catalog"
+
+
+class Vault:
+    """A holding store that can be started again; its chunks are in memory and stay."""
+
+    def __init__(self, folder):
+        self.folder, self.clock, self.chunks = folder, ManualClock(), MemoryChunkStore(capacity_bytes=100)
+
+    def start(self) -> HoldingStore:
+        index = HeldIndex(self.folder / HELD_NAME)
+        index.set_hold(HOLD_S)
+        return HoldingStore(self.chunks, index, self.clock)
+
+    async def run(self, store: HoldingStore, seconds: float) -> int:
+        """Let time pass. Returns how many chunks were freed."""
+        self.clock.advance(seconds)
+        await store.save()
+        return await store.free()
+
+
+def full(*_):
+    raise StoreFull("the disk is full")
+
+
+@pytest.fixture
+def vault(tmp_path):
+    return Vault(tmp_path)
+
+
+@pytest.fixture
+async def store(vault):
+    store = vault.start()
+    yield store
+    await store.close()
+
+
+async def test_a_deleted_chunk_is_gone_for_the_cluster_and_stays_for_the_hold(vault, store):
+    await store.put(TEA, b"tea")
+    await store.put(MILK, b"milk")
+    assert await store.delete(TEA)
+    assert not await store.delete(TEA), "for the cluster it is gone"
+    assert await store.which([TEA, MILK]) == [False, True]
+    assert await store.which_here([TEA, MILK]) == [True, True]
+    assert await store.list(None, 10) == [(MILK, 4)] == await store.list_bucket(MILK.bucket, None, 10)
+    assert await store.list_bucket(TEA.bucket, None, 10) == []
+    with pytest.raises(ChunkNotFound):
+        await store.get(TEA)
+    assert await store.recall(TEA) == b"tea"
+    with pytest.raises(ChunkNotFound):
+        await store.recall(MILK)
+    usage = await store.usage()
+    assert (usage.chunks, usage.stored_bytes, usage.held_chunks, usage.held_bytes) == (1, 4, 1, 3)
+    assert usage.free_bytes == 93, "what is held takes space"
+    assert await vault.run(store, HOLD_S - 1) == 0
+    assert await store.recall(TEA) == b"tea"
+    assert await vault.run(store, 1) == 1
+    assert list(vault.chunks.chunks) == [MILK]
+    assert (await store.usage()).held_chunks == 0
+
+
+async def test_storing_a_held_chunk_takes_it_back_and_the_next_order_begins_a_full_hold(vault, store):
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    await vault.run(store, HOLD_S - 1)
+    assert await store.put(TEA, b"tea"), "for the cluster it is new"
+    assert not await store.put(TEA, b"tea")
+    assert store.index.next_due() == math.inf, "the last one may be taken back at the moment of the look"
+    await vault.run(store, HOLD_S)
+    assert await store.get(TEA) == b"tea"
+    await store.delete(TEA)
+    assert await vault.run(store, HOLD_S - 1) == 0
+    assert await vault.run(store, 1) == 1
+
+
+async def test_a_full_vault_refuses_the_new_and_keeps_what_it_holds(vault, store):
+    old = b"o" * 60
+    await store.put(Address.of(old), old)
+    await store.delete(Address.of(old))
+    new = b"n" * 60
+    with pytest.raises(StoreFull):
+        await store.put(Address.of(new), new)
+    assert await store.recall(Address.of(old)) == old
+    assert await store.put(Address.of(old), old), "taking back needs no space"
+
+
+async def test_without_refusing_the_new_a_full_vault_loses_the_past(vault, store):
+    old, new = b"o" * 60, b"n" * 60
+    await store.put(Address.of(old), old)
+    await store.delete(Address.of(old))
+    while True:
+        try:
+            await store.put(Address.of(new), new)
+            break
+        except StoreFull:  # as a vault that makes room
+            store.index.chosen(release=True)
+            await store.free()
+    with pytest.raises(ChunkNotFound):
+        await store.recall(Address.of(old))
+
+
+async def test_a_full_disk_gets_the_space_of_chunks_after_their_hold(vault, store, monkeypatch):
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    monkeypatch.setattr(store.index, "save_time", full)
+    freed = asyncio.get_running_loop().create_future()
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(store.run(freed.set_result))
+        await vault.clock.sleeping()
+        vault.clock.advance(HOLD_S)
+        assert await freed == 1
+        running.cancel()
+    monkeypatch.undo()
+    assert not vault.chunks.chunks
+
+
+async def test_a_capacity_from_the_cluster_stays_below_that_of_the_vault(vault, store):
+    store.ceiling_bytes = 50
+    store.set_capacity(1000)
+    assert (await store.usage()).capacity_bytes == 50
+    store.set_capacity(10)
+    assert (await store.usage()).capacity_bytes == 10
+
+
+class Killed(Exception):
+    """The process ended there."""
+
+
+def killed(*_, **__):
+    raise Killed
+
+
+async def test_a_crash_after_the_bytes_were_deleted_leaves_nothing_behind(vault, monkeypatch):
+    store = vault.start()
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    monkeypatch.setattr(store.index, "forget", killed)
+    with pytest.raises(Killed):
+        await vault.run(store, HOLD_S)
+    assert not vault.chunks.chunks
+    store.index.close()
+    store = vault.start()
+    assert not await store.has(TEA)
+    assert await store.free() == 1, "the note goes, too"
+    assert await store.put(TEA, b"tea")
+    assert await vault.run(store, HOLD_S) == 0
+    assert await store.get(TEA) == b"tea"
+    await store.close()
+
+
+async def test_a_crash_while_a_held_chunk_is_stored_again_leaves_it_held(vault, monkeypatch):
+    store = vault.start()
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    vault.chunks.chunks[TEA] = b"mud"
+    monkeypatch.setattr(store.index, "take_back", killed)
+    with pytest.raises(Killed):
+        await store.put(TEA, b"tea")
+    store.index.close()
+    store = vault.start()
+    assert not await store.has(TEA)
+    assert await store.recall(TEA) == b"tea"
+    assert await store.put(TEA, b"tea")
+    await store.close()
+
+
+async def store_while_freeing(vault: Vault, store: HoldingStore) -> bool:
+    """Store a chunk while its hold ends. Returns whether it is there afterwards, as the answer said."""
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    vault.clock.advance(HOLD_S)
+    await store.save()
+    putting = asyncio.Event()
+    real = vault.chunks.delete_many
+
+    async def slow(addresses):
+        putting.set()
+        await asyncio.sleep(0.05)
+        return await real(addresses)
+
+    vault.chunks.delete_many = slow
+    freeing = asyncio.create_task(store.free())
+    await putting.wait()
+    assert await store.put(TEA, b"tea")
+    await freeing
+    return TEA in vault.chunks.chunks and await store.has(TEA)
+
+
+async def test_a_chunk_that_is_stored_while_it_is_freed_stays(vault, store):
+    assert await store_while_freeing(vault, store)
+
+
+async def test_without_waiting_for_the_freeing_a_stored_chunk_is_lost(vault):
+    with patch.object(asyncio, "Lock", nullcontext):
+        store = vault.start()
+    assert not await store_while_freeing(vault, store)
+    await store.close()
+
+
+async def test_restarts_and_wall_clocks_never_make_the_hold_shorter(vault):
+    store = vault.start()
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    ran_s = 0.0
+    for number in range(60):
+        vault.clock.set_wall(1_700_000_000.0 + (-1) ** number * 315_360_000.0)  # ten years off, either way
+        if number % 3:
+            vault.clock.advance(3.0)  # killed before it was saved: nothing is closed
+            ran_s += 3.0
+            store.index.close()
+        else:
+            vault.clock.advance(2.0)
+            ran_s += 2.0
+            await store.save()
+            await store.save()
+            store.index.close()
+        vault.clock.advance(1e6)  # off, for days
+        store = vault.start()
+        assert await store.free() == 0 or ran_s >= HOLD_S
+    assert store.up_s <= ran_s
+    assert await store.recall(TEA) == b"tea"
+    assert await vault.run(store, HOLD_S) == 1, "and it ends"
+    await store.close()
+
+
+async def test_by_the_wall_clock_a_jump_would_end_the_hold(vault):
+    clock = vault.clock
+    for now, freed in ((clock.now, 0), (clock.wall, 1)):
+        vault.clock = SimpleNamespace(now=now, wall=clock.wall, advance=clock.advance)
+        store = vault.start()
+        await store.put(TEA, b"tea")
+        await store.delete(TEA)
+        clock.set_wall(clock.wall() + HOLD_S)
+        assert await vault.run(store, 1) == freed
+        store.index.close()
+
+
+async def test_false_snapshots_do_not_push_out_a_true_one(vault, store):
+    vault.chunks.set_capacity(10_000)
+    await store.put(Address.of(ROOT), ROOT)
+    vault.clock.advance(60)
+    for number in range(100):
+        false = ROOT_MARKER + b"%d" % number
+        await store.put(Address.of(false), false)
+        await store.delete(Address.of(ROOT))
+    await store.save()
+    found = read_roots(vault.folder / HELD_NAME)
+    assert len(found) == 101
+    assert found[-1].address == Address.of(ROOT)
+    assert found[-1].age_s == 60
+    await vault.run(store, HOLD_S)
+    assert len(read_roots(vault.folder / HELD_NAME)) == 100, "an entry lives as long as its chunk"
+
+
+async def test_a_root_that_is_older_than_the_index_is_noted_when_it_is_read_unless_the_disk_is_full(
+    vault, store, monkeypatch
+):
+    await vault.chunks.put(Address.of(ROOT), ROOT)
+    with monkeypatch.context() as no_room:
+        no_room.setattr(store.index, "add_root", full)
+        assert await store.get(Address.of(ROOT)) == ROOT
+    assert read_roots(vault.folder / HELD_NAME) == []
+    await store.get(Address.of(ROOT))
+    assert [root.address for root in read_roots(vault.folder / HELD_NAME)] == [Address.of(ROOT)]
+
+
+async def test_a_lost_index_begins_the_hold_anew(vault):
+    store = vault.start()
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    await vault.run(store, HOLD_S - 1)
+    await store.close()
+    (vault.folder / HELD_NAME).unlink()
+    store = vault.start()
+    assert await store.get(TEA) == b"tea", "the cluster finds it, and orders it away again"
+    await store.delete(TEA)
+    assert await vault.run(store, HOLD_S - 1) == 0
+    assert await vault.run(store, 1) == 1
+    await store.close()
+
+
+async def test_a_lost_index_forgets_no_snapshot(vault):
+    store, roots = vault.start(), [ROOT + b"%d" % number for number in range(3)]
+    for root in roots:
+        await store.put(Address.of(root), root)
+        await vault.run(store, 100)
+    await store.delete(Address.of(roots[0]))
+    vault.chunks.chunks.pop(Address.of(roots[1]))
+    before = [root for root in read_roots(vault.folder / HELD_NAME) if root.address != Address.of(roots[1])]
+    await store.close()
+    (vault.folder / HELD_NAME).unlink()
+    store = vault.start()
+    await store.take_over_notes()
+    await store.put(Address.of(roots[2]), roots[2])  # the first arrival counts
+    await store.save()
+    assert read_roots(vault.folder / HELD_NAME) == before
+    await store.close()
+
+
+async def test_junk_is_freed_by_its_time_of_arrival(vault, store):
+    await store.put(TEA, b"tea")
+    await vault.run(store, 500)
+    attack_s = vault.clock.wall()
+    vault.clock.advance(10)
+    junk = [b"junk %d" % number for number in range(9)]
+    for chunk in junk:
+        await store.put(Address.of(chunk), chunk)
+    await store.delete_many([TEA, *map(Address.of, junk)])
+    await store.save()
+    arrived_s = store.index.up_at(attack_s)
+    assert store.index.chosen(arrived_s=arrived_s) == (9, 54)
+    assert await store.free() == 0, "only asked"
+    assert store.index.chosen(arrived_s=arrived_s, release=True) == (9, 54)
+    assert await store.free() == 9
+    assert await store.recall(TEA) == b"tea"
+    assert store.index.chosen(release=True) == (1, 3)
+    assert await store.free() == 1
+
+
+async def test_a_date_that_the_wall_clock_showed_twice_means_the_last_time(vault, store):
+    await vault.run(store, 100)
+    right = vault.clock.wall()
+    vault.clock.set_wall(right + 1e8)
+    await vault.run(store, 100)
+    vault.clock.set_wall(right)
+    await vault.run(store, 100)
+    assert store.index.up_at(right + 50) == pytest.approx(250)
+    assert store.index.up_at(0) == 0
+
+
+async def test_a_vaults_folder_gives_held_chunks_and_the_arrivals_of_snapshots(tmp_path):
+    clock = ManualClock()
+    index = HeldIndex(tmp_path / HELD_NAME)
+    index.set_hold(HOLD_S)
+    store = HoldingStore(await open_store(tmp_path), index, clock)
+    later = ROOT + b" of tomorrow"
+    await store.put(Address.of(ROOT), ROOT)
+    await store.put(TEA, b"tea")
+    clock.advance(86_400)
+    await store.put(Address.of(later), later)
+    await store.delete(TEA)
+    clock.advance(60)
+    await store.save()
+
+    async def check() -> None:
+        past = open_past(tmp_path)
+        assert past.get(TEA) == b"tea"
+        assert past.which([TEA, MILK]) == [True, False]
+        with pytest.raises(ChunkNotFound):
+            past.get(MILK)
+        found = past.arrivals()
+        assert [root.address for root in found] == [Address.of(later), Address.of(ROOT)]
+
+    await check()  # while the vault runs
+    assert [round(root.age_s) for root in open_past(tmp_path).arrivals()] == [60, 86_460]
+    await store.close()
+    (tmp_path / HELD_NAME).unlink()  # then the files are looked through
+    await check()
+
+
+async def test_a_vault_where_nothing_happens_writes_rarely_and_a_kill_loses_little_of_its_time(
+    vault, store, monkeypatch
+):
+    store.index.set_hold(1e9)
+    await store.put(TEA, b"tea")
+    await store.delete(TEA)
+    saved: list[float] = []
+    save_time = store.index.save_time
+    monkeypatch.setattr(store.index, "save_time", lambda up_s, *more: (saved.append(up_s), save_time(up_s, *more)))
+    running = asyncio.create_task(store.run(lambda freed: None))
+    for _ in range(6 * 24 * 7):
+        await vault.clock.sleeping()
+        vault.clock.advance(600)
+        await vault.clock.sleeping()
+        assert store.up_s - store.index.up_s < max(3600, store.up_s / 8)
+    assert len(saved) < 60, "in a week"
+    vault.clock.advance(10)
+    store.index.set_hold(store.up_s + 5)
+    await vault.clock.sleeping()
+    vault.clock.advance(10)
+    await vault.clock.sleeping()
+    assert not vault.chunks.chunks, "a hold ends at its time, however rare the writes are"
+    running.cancel()
+    await asyncio.wait({running})

@@ -1,0 +1,183 @@
+"""Files of ours are recognised, others refused, and no error of SQLite gets out."""
+
+import errno
+import sqlite3
+import tempfile
+from contextlib import closing
+
+import apsw
+import pytest
+
+from dfs_core.db.connection import open_readonly, open_writable, sync_folder, transaction, translated
+from dfs_core.disk import fsync
+from dfs_core.errors import DfsError, FileDamaged, StoreError, StoreFull
+
+SCHEMA = ("CREATE TABLE tea (leaf INTEGER PRIMARY KEY) STRICT",)
+
+
+@pytest.fixture
+def path(tmp_path):
+    return tmp_path / "strange ?#% name.sqlite"
+
+
+def make(path, marker=7, version=1, schema=SCHEMA):
+    return open_writable(path, marker=marker, schema_version=version, schema=schema, synced=True)
+
+
+def test_a_database_is_created_once_and_opened_again(path):
+    connection = make(path)
+    connection.execute("INSERT INTO tea VALUES (1)")
+    connection.close()
+    again = make(path)
+    assert again.execute("SELECT leaf FROM tea").fetchall() == [(1,)]
+    again.close()
+
+
+def test_a_file_that_lacks_its_end_is_damaged(path):
+    make(path).close()
+    with path.open("r+b") as file:
+        file.truncate(path.stat().st_size - 100)
+    with pytest.raises(FileDamaged, match="its end is missing"):
+        make(path)
+
+
+def test_a_format_that_sqlite_never_had_is_damage(path):
+    with pytest.raises(FileDamaged), translated(path):
+        raise apsw.SQLError("unsupported file format")
+
+
+def test_a_newer_schema_is_refused_and_unchanged(path):
+    make(path, version=9).close()
+    before = path.read_bytes()
+    for open_it in (lambda: make(path), lambda: open_readonly(path, marker=7, schema_version=1)):
+        with pytest.raises(StoreError, match=r"newer dfs \(schema 9, this one knows up to 1\): upgrade"):
+            open_it()
+    assert path.read_bytes() == before
+
+
+@pytest.mark.parametrize(("other", "words"), [({"version": 2}, "schema 1"), ({"marker": 8}, "not a file of this kind")])
+def test_an_older_schema_without_an_upgrade_and_a_file_of_another_kind_are_refused(path, other, words):
+    make(path).close()
+    with pytest.raises(StoreError, match=words):
+        make(path, **other)
+
+
+def test_a_foreign_database_and_a_file_that_is_none_are_refused_and_unchanged(path):
+    with closing(sqlite3.connect(path)) as other:
+        other.execute("CREATE TABLE theirs (x)")
+    letter = b"hello, I am a letter" * 100
+    for content, kind, words in (
+        (path.read_bytes(), StoreError, "not a file of this kind"),
+        (letter, FileDamaged, "not a database"),
+    ):
+        path.write_bytes(content)
+        with pytest.raises(kind, match=words):
+            make(path)
+        assert path.read_bytes() == content
+
+
+def test_a_missing_folder_or_a_missing_file_to_read_is_a_store_error(path):
+    with pytest.raises(StoreError):
+        make(path / "in no folder")
+    with pytest.raises(StoreError):
+        open_readonly(path, marker=7, schema_version=1)
+    assert not path.exists()
+
+
+def test_a_reader_cannot_write(path):
+    make(path).close()
+    connection = open_readonly(path, marker=7, schema_version=1)
+    with pytest.raises(StoreError), translated(path):
+        connection.execute("INSERT INTO tea VALUES (1)")
+    connection.close()
+
+
+def test_a_schema_is_created_completely_or_not_at_all(path):
+    with pytest.raises(StoreError):
+        make(path, schema=(*SCHEMA, "CREATE TABLE broken"))
+    connection = make(path)
+    assert connection.execute("SELECT count(*) FROM tea").fetchone() == (0,)
+    connection.close()
+
+
+def test_a_transaction_that_raises_changes_nothing(path):
+    connection = make(path)
+    with pytest.raises(KeyError), transaction(connection):
+        connection.execute("INSERT INTO tea VALUES (1)")
+        raise KeyError
+    assert connection.execute("SELECT count(*) FROM tea").fetchone() == (0,)
+    connection.close()
+
+
+def test_a_large_transaction_writes_nothing_before_it_commits(path):
+    connection = make(path, schema=("CREATE TABLE tea (leaf INTEGER PRIMARY KEY, taste BLOB) STRICT",))
+    log = path.with_name(f"{path.name}-wal")
+    size = log.stat().st_size
+    with transaction(connection):
+        connection.executemany("INSERT INTO tea VALUES (?, zeroblob(1000000))", ((leaf,) for leaf in range(9)))
+        assert log.stat().st_size == size
+    assert log.stat().st_size > size
+    connection.close()
+
+
+def test_sqlite_errors_become_store_errors(path):
+    connection = make(path)
+    connection.execute("PRAGMA max_page_count = 4")
+    with pytest.raises(StoreFull), translated(path), transaction(connection):
+        connection.executemany("INSERT INTO tea VALUES (?)", [(leaf,) for leaf in range(10_000)])
+    with pytest.raises(StoreError) as raised, translated(path):
+        connection.execute("SELECT nonsense")
+    assert isinstance(raised.value, DfsError) and not isinstance(raised.value, StoreFull)
+    connection.close()
+
+
+QUOTA = OSError(errno.EDQUOT, "Disk quota exceeded")
+FULL = OSError(errno.ENOSPC, "No space left on device")
+BROKEN = OSError(errno.EIO, "Input/output error")
+
+
+@pytest.mark.parametrize(
+    ("code", "when_written", "kind"),
+    [
+        (apsw.SQLITE_FULL, None, StoreFull),
+        (apsw.SQLITE_IOERR_SHMSIZE, None, StoreFull),  # no room for the index of the log
+        (apsw.SQLITE_IOERR_WRITE, QUOTA, StoreFull),
+        (apsw.SQLITE_IOERR_FSYNC, FULL, StoreFull),
+        (apsw.SQLITE_CANTOPEN, FULL, StoreFull),
+        (apsw.SQLITE_IOERR_WRITE, None, StoreError),
+        (apsw.SQLITE_IOERR_WRITE, BROKEN, StoreError),
+        (apsw.SQLITE_IOERR_READ, FULL, FileDamaged),  # a full disk can be read
+    ],
+)
+def test_a_full_disk_is_distinguished_from_a_broken_one(path, monkeypatch, code, when_written, kind):
+    """SQLite keeps the system's error to itself, so a little is written to see what the system says."""
+
+    def write(**_):
+        raise when_written
+
+    if when_written:
+        monkeypatch.setattr(tempfile, "TemporaryFile", write)
+    error = apsw.IOError("disk I/O error")
+    error.extendedresult = code
+    with pytest.raises(StoreError) as raised, translated(path):
+        raise error
+    assert type(raised.value) is kind
+    assert list(path.parent.iterdir()) == []
+
+
+def test_a_sync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
+    def sync(_):
+        raise QUOTA
+
+    monkeypatch.setattr(fsync, "sync_path", sync)
+    with pytest.raises(StoreFull):
+        sync_folder(path.parent)
+
+
+def test_on_macos_syncs_flush_the_cache_of_the_drive(path):
+    """The pragmas hold everywhere and do something only there."""
+    for synced in (True, False):
+        connection = open_writable(path, marker=7, schema_version=1, schema=SCHEMA, synced=synced)
+        assert connection.execute("PRAGMA fullfsync").fetchone() == (1,)
+        assert connection.execute("PRAGMA checkpoint_fullfsync").fetchone() == (1,)
+        connection.close()
