@@ -14,6 +14,7 @@ from dfs_core.cli.terminal import Overwritten, say
 from dfs_core.client.client import Client
 from dfs_core.errors import DfsError
 from dfs_core.util.format import counted, format_duration, format_size, short_id
+from dfs_core.util.rate import SETTLED_S, STALLED_S, WINDOW_S
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -25,23 +26,18 @@ APPEARS_AFTER_S = 0.4
 
 _FRAMES_PER_S = 8
 
-_RATE_HORIZON_S = 5.0
-
-_SETTLED_S = 2.0  # of data, before a remaining time is shown
 
 _SAID_EVERY_S = 10.0
-
-_STALLED_S = 3.0  # without data, until "stalled" is shown
 
 
 def format_progress(moved: int, total: int | None, rate: float | None, *, elapsed_s: float, still_s: float) -> str:
     """The rate and the remaining time in words. Unknown values are left out, or shown as a dash."""
     if total is not None and moved >= total > 0:
         return "confirming"
-    if still_s >= _STALLED_S:
+    if still_s >= STALLED_S:
         return f"stalled {format_duration(still_s)}"
     said = f"{format_size(round(rate))}/s" if rate else ""
-    if elapsed_s < _SETTLED_S:
+    if elapsed_s < SETTLED_S:
         return said
     left = f"{format_duration((total - moved) / rate)} left" if rate and total is not None else "—"
     return f"{said}  {left}".strip()
@@ -148,7 +144,7 @@ class ProgressBar:
             redirect_stdout=False,  # `terminal` handles lines that are printed meanwhile
             redirect_stderr=False,
             refresh_per_second=_FRAMES_PER_S,
-            speed_estimate_period=_RATE_HORIZON_S,
+            speed_estimate_period=WINDOW_S,
         )
         self._bar.add_task(self._what, total=self._total, completed=self._moved)
         self._bar.start()

@@ -38,6 +38,15 @@ class Mount(NamedTuple):
     path: Path
     kind: str  # as "ext4"; empty if unknown
     source: str = ""  # as "/dev/sdb1" or "server:/photos"; empty if unknown
+    options: frozenset[str] = frozenset()
+    device: int = 0  # the `st_dev` of its files; 0 if unknown
+
+
+def mount_of(directory: Path) -> Mount | None:
+    """Return the file system that contains `directory`, or None if the mount table cannot be read. Blocks."""
+    real = Path(os.path.realpath(directory))
+    found = {mount.path: mount for mount in _linux_table() or _portable_table()}  # the last one on a path is visible
+    return next((found[path] for path in (real, *real.parents) if path in found), None)
 
 
 def mounts_of(folder: Path) -> list[Mount]:
@@ -47,10 +56,8 @@ def mounts_of(folder: Path) -> list[Mount]:
     """
     folder = Path(os.path.realpath(folder))
     above = [folder, *folder.parents]
-    try:
-        found = dict(map(_read, TABLE.read_bytes().splitlines()))
-    except (OSError, ValueError, IndexError):
-        found = {path: Mount(path, "") for path in above if path.is_mount()}
+    table = _linux_table() or [Mount(path, "") for path in above if path.is_mount()]
+    found = {mount.path: mount for mount in table}  # of several file systems on one directory, the last is visible
     known = {path: mount for path, mount in found.items() if mount.kind != _TRIGGER}
     here = [path for path in above if path in known][:1]
     inside = [path for path in known if path.is_relative_to(folder)]
@@ -81,7 +88,7 @@ def disk_of(folder: Path) -> str:
 
     The UUID of a file system does not tell machines apart that were set up from one image.
     """
-    _, kind, source = next(iter(mounts_of(folder)), Mount(folder, ""))
+    _, kind, source, *_ = next(iter(mounts_of(folder)), Mount(folder, ""))
     machine = boot_id() or os.uname().nodename
     if ":" in source or source.startswith("//"):  # a network share; two homes may have one of this name
         disk = f"{source} {os.statvfs(folder).f_blocks}"
@@ -97,16 +104,10 @@ def devices_without_ctime(path: Path) -> frozenset[int]:
 
     Certain are only those of the file or folder `path`, and of what is mounted in it.
     """
-    try:
-        lines = [line.partition(b" - ") for line in TABLE.read_bytes().splitlines()]
-        found = [(facts.split(b" ")[2], *how.split(b" ")[:2]) for facts, _, how in lines]
-        return frozenset(
-            os.makedev(*map(int, device.split(b":")))
-            for device, kind, source in found
-            if not _keeps_ctime(kind.decode(), _text(source))
-        )
-    except (OSError, ValueError, IndexError):
+    table = _linux_table()
+    if table is None:
         return _devices_elsewhere(Path(os.path.realpath(path)))
+    return frozenset(mount.device for mount in table if not _keeps_ctime(mount.kind, mount.source))
 
 
 def _keeps_ctime(kind: str, source: str) -> bool:
@@ -119,15 +120,11 @@ def _keeps_ctime(kind: str, source: str) -> bool:
 
 def _devices_elsewhere(path: Path) -> frozenset[int]:
     """Asks no other disks: one of a server that is off may not answer for minutes."""
-    import psutil  # only systems without the table need it
-
     found = set()
-    with suppress(OSError, RuntimeError, psutil.Error):
-        for disk in psutil.disk_partitions(all=True):
-            place = Path(disk.mountpoint)
-            if disk.fstype in _WITHOUT_CTIME and (path.is_relative_to(place) or place.is_relative_to(path)):
-                with suppress(OSError):  # it was just unmounted
-                    found.add(place.stat().st_dev)
+    for mount in _portable_table():
+        if mount.kind in _WITHOUT_CTIME and (path.is_relative_to(mount.path) or mount.path.is_relative_to(path)):
+            with suppress(OSError):  # it was just unmounted
+                found.add(mount.path.stat().st_dev)
     return frozenset(found)
 
 
@@ -147,12 +144,31 @@ def _uuids() -> dict[str, str]:
     return {}
 
 
-def _read(line: bytes) -> tuple[Path, Mount]:
-    """A line of the table; see proc(5). Of several file systems on one folder, the last is visible."""
-    facts, _, how = line.partition(b" - ")
-    path = Path(_text(facts.split(b" ")[4]))
-    kind, source = how.split(b" ")[:2]
-    return path, Mount(path, kind.decode(), _text(source))
+def _linux_table() -> list[Mount] | None:
+    """Parse the kernel's mount table (see proc(5)). Returns None if this system has none."""
+    try:
+        return [_parse(line) for line in TABLE.read_bytes().splitlines()]
+    except (OSError, ValueError, IndexError):
+        return None
+
+
+def _parse(line: bytes) -> Mount:
+    before, _, after = line.partition(b" - ")
+    _, _, device, _, path, mount_options = before.split(b" ")[:6]
+    kind, source, file_system_options = after.split(b" ")[:3]
+    options = frozenset(_text(mount_options + b"," + file_system_options).split(","))
+    return Mount(Path(_text(path)), kind.decode(), _text(source), options, os.makedev(*map(int, device.split(b":"))))
+
+
+def _portable_table() -> list[Mount]:
+    """List the mounts on systems other than Linux, without their sources and device numbers."""
+    import psutil  # imported late, because Linux does not need it
+
+    try:
+        found = psutil.disk_partitions(all=True)
+    except (OSError, RuntimeError, psutil.Error):
+        return []
+    return [Mount(Path(each.mountpoint), each.fstype, options=frozenset(each.opts.split(","))) for each in found]
 
 
 def _text(word: bytes) -> str:

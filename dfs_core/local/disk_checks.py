@@ -5,13 +5,10 @@ from __future__ import annotations
 import os
 import secrets
 import time
-from collections.abc import Iterable
-from contextlib import suppress
 from pathlib import Path
-from typing import NamedTuple
 
 from dfs_core.disk.fsync import sync_file
-from dfs_core.disk.mounts import is_network
+from dfs_core.disk.mounts import Mount, is_network
 
 SYNCS = 5
 SYNC_BYTES = 4096
@@ -28,32 +25,6 @@ UNSUITABLE = {
 }
 
 _UNSYNCED = {"nobarrier", "barrier=0"}  # mount options with which a sync does not reach the disk
-
-
-class Mount(NamedTuple):
-    """A mounted file system."""
-
-    place: str
-    kind: str
-    options: frozenset[str]
-
-
-def mounts() -> list[Mount]:
-    """All mounted file systems; empty if they cannot be read."""
-    import psutil  # only `doctor` needs it
-
-    with suppress(OSError, RuntimeError, psutil.Error):
-        found = psutil.disk_partitions(all=True)
-        return [Mount(each.mountpoint, each.fstype, frozenset(each.opts.split(","))) for each in found]
-    return []
-
-
-def mount_of(folder: Path, known: Iterable[Mount]) -> Mount | None:
-    """The file system that `folder` is on."""
-    real = os.path.realpath(folder)
-    holding = [each for each in known if real == each.place or real.startswith(each.place.rstrip("/") + "/")]
-    holding.reverse()  # of two at one place, the later one counts, and `max` returns the first of equals
-    return max(holding, key=lambda each: len(each.place), default=None)
 
 
 def trouble_of(mount: Mount) -> tuple[str, str]:

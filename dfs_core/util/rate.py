@@ -1,26 +1,68 @@
-"""How fast a number grows."""
+"""Smoothed rates of growing counters, such as bytes per second, and the remaining time that follows from them."""
 
 from __future__ import annotations
 
-RATE_HORIZON_S = 5.0  # a pause shows after about so long, and a burst is smoothed
-_STEP_S = 0.25  # shorter intervals are too imprecise
+import math
+
+import msgspec
+from msgspec.structs import replace
+
+WINDOW_S = 5.0  # short enough to show a lost node, long enough to be readable
+SETTLED_S = 2.0  # seconds of data before a remaining time is shown
+STALLED_S = 3.0  # seconds without progress before a transfer counts as stalled
+_NEVER = -math.inf
 
 
-class Rate:
-    """The rate of a growing number per second, as an exponential average."""
+class Rate(msgspec.Struct, frozen=True):
+    """The rate of a counter, as an exponentially weighted mean over about WINDOW_S seconds.
 
-    def __init__(self) -> None:
-        self._at: float | None = None
-        self._total, self._rate = 0, 0.0
+    All times are monotonic. `Rate()` has no measurement yet and starts at its first `observe`.
+    """
 
-    def at(self, now: float, total: int) -> float:
-        """The rate when the number is `total`; 0 at the first call. May be called at any interval."""
-        if self._at is None:
-            self._at, self._total = now, total
-            return 0.0
-        passed = now - self._at
-        if passed >= _STEP_S:
-            weight = min(1.0, passed / RATE_HORIZON_S) if self._rate else 1.0
-            self._rate += ((total - self._total) / passed - self._rate) * weight
-            self._at, self._total = now, total
-        return self._rate
+    begun_at: float = _NEVER
+    at: float = _NEVER  # the time of the last measurement
+    total: int = 0
+    moved_at: float = _NEVER  # when the counter last grew
+    per_s: float = 0.0
+    first: int = 0  # the counter at `begun_at`
+
+    @classmethod
+    def begin(cls, now: float, total: int = 0) -> Rate:
+        return cls(begun_at=now, at=now, total=total, moved_at=now, first=total)
+
+    def observe(self, now: float, total: int) -> Rate:
+        """Return the rate after `total` was measured at `now`. A counter that went down starts a new rate.
+
+        The measurements may come at any interval.
+        """
+        if self.at == _NEVER or total < self.total:
+            return Rate.begin(now, total)
+        moved_at, elapsed = now if total > self.total else self.moved_at, now - self.at
+        if elapsed <= 0:
+            return replace(self, total=total, moved_at=moved_at)
+        per_s = self.per_s + self._weight(elapsed) * ((total - self.total) / elapsed - self.per_s)
+        return replace(self, at=now, total=total, moved_at=moved_at, per_s=per_s)
+
+    def _weight(self, elapsed: float) -> float:
+        """Return the weight of a new interval of `elapsed` seconds in the mean."""
+        known = self.at - self.begun_at
+        if elapsed >= WINDOW_S:  # the interval covers the whole window, so an idle counter shows exactly 0
+            return 1.0
+        if known < WINDOW_S:  # use the plain mean at first, because an exponential one rises slowly from zero
+            return elapsed / (known + elapsed)
+        return 1 - math.exp(-elapsed / WINDOW_S)
+
+    def settled(self, now: float) -> bool:
+        """Return whether there is enough data for an estimate."""
+        return now - self.begun_at >= SETTLED_S
+
+    def remaining_s(self, size: int, now: float) -> float | None:
+        """Return the seconds until the counter reaches `size`, or None if that cannot be estimated."""
+        if size < 0 or not self.settled(now) or self.per_s <= 0 or self.stalled_s(now) is not None:
+            return None
+        return max(size - self.total, 0) / self.per_s
+
+    def stalled_s(self, now: float) -> float | None:
+        """Return how long the counter has not grown, or None if that is too short to mention."""
+        still = now - self.moved_at
+        return still if still >= STALLED_S else None

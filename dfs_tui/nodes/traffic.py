@@ -10,8 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs_core.client import Load
+from dfs_core.util.rate import Rate
 from dfs_tui.cluster.state import ClusterView, Reported
-from dfs_tui.widgets.rate import Rate
 
 SAMPLE_S = 2.0  # as often as nodes measure their load
 SHOWN_S = 600.0  # no screen shows more

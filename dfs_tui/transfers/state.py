@@ -18,11 +18,11 @@ from msgspec.structs import replace
 from dfs_core.client import IfExists
 from dfs_core.client import Transfer as NodeTransfer
 from dfs_core.client.excludes import Excluded
+from dfs_core.util.rate import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.types import ENDED, Direction, TransferState
 from dfs_tui.files.state import leaf_of
 from dfs_tui.transfers.upload_plan import ALL, Plan
-from dfs_tui.widgets.rate import Rate
 
 
 class StoreProgress(msgspec.Struct, frozen=True):

@@ -27,6 +27,7 @@ from dfs_core.catalog.log import LogStore
 from dfs_core.cli.commands import queue
 from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.clock import SystemClock
+from dfs_core.disk import mounts
 from dfs_core.encoding.admin_messages import ClusterExamined, ExamineCluster, MemberExamined
 from dfs_core.encoding.control_messages import GetStatus, NodeStatus
 from dfs_core.errors import NotLeader, StoreError, StoreFull
@@ -635,14 +636,14 @@ def with_member(world: World, **facts: object) -> Any:
 
 FAILED = ServiceState("dfs.service", "/etc", installed=True, state="failed")
 ON_MACHINES: dict[Advice, Callable[[World, NodeStatus], Any]] = {
-    advice.CONNECT_DISK: lambda *_: patch.object(disk_checks, "mounts", side_effect=OSError(5, "Input/output error")),
+    advice.CONNECT_DISK: lambda *_: patch.object(mounts, "mount_of", side_effect=OSError(5, "Input/output error")),
     advice.FASTER_DISK: lambda *_: patch.object(disk_checks, "sync_seconds", return_value=1.0),
     advice.INSTALL_APSW: lambda *_: patch("dfs_core.db.page_checksums.MISSING", "apsw is missing"),
     advice.INSTALL_SERVICE: lambda *_: patch("dfs_core.local.service.services_of", return_value=[]),
     advice.NAME_ADDRESS: lambda world, _: with_member(world, forwarded="203.0.113.7:7420"),
     advice.OPEN_PORT: lambda world, _: with_member(world, no_way_back="refused"),
     advice.REPLACE_DISK: lambda world, told: patch.dict(world.answers, {GetStatus: replace(told, damaged=1)}),
-    advice.RUN_AS: lambda *_: patch.object(disk_checks, "mounts", side_effect=PermissionError),
+    advice.RUN_AS: lambda *_: patch.object(mounts, "mount_of", side_effect=PermissionError),
     advice.SEE_FOLDERS: lambda *_: patch(
         "dfs_core.client.sync_service.config.listed", return_value=[SyncedFolder("1", "/srv/letters", "letters")]
     ),

@@ -8,10 +8,10 @@ import psutil
 import pytest
 
 from dfs_core.disk import mounts
-from dfs_core.disk.mounts import Mount, changes_unseen, devices_without_ctime, mounts_of
+from dfs_core.disk.mounts import Mount, changes_unseen, devices_without_ctime, mount_of, mounts_of
 
 TABLE = rb"""22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
-30 22 8:2 / /home rw - ext4 /dev/sda2 rw
+30 22 8:2 / /home rw - ext4 /dev/sda2 rw,nobarrier
 31 30 0:40 / /home/ann/my\040disk rw - autofs systemd-1 rw
 32 31 8:17 / /home/ann/my\040disk rw master:2 - vfat /dev/sdb1 rw
 33 30 0:41 / /home/ann/share rw - autofs systemd-1 rw
@@ -24,8 +24,10 @@ def test_the_file_system_with_a_folder_and_those_inside_are_found(tmp_path, monk
     table = tmp_path / "mountinfo"
     table.write_bytes(TABLE)
     monkeypatch.setattr(mounts, "TABLE", table)
-    disk = Mount(Path("/home/ann/my disk"), "vfat", "/dev/sdb1")
-    assert mounts_of(Path("/home/ann")) == [Mount(Path("/home"), "ext4", "/dev/sda2"), disk]
+    disk = Mount(Path("/home/ann/my disk"), "vfat", "/dev/sdb1", frozenset({"rw"}), os.makedev(8, 17))
+    home = Mount(Path("/home"), "ext4", "/dev/sda2", frozenset({"rw", "nobarrier"}), os.makedev(8, 2))
+    assert mounts_of(Path("/home/ann")) == [home, disk]
+    assert (mount_of(disk.path / "photos"), mount_of(Path("/home2")).path) == (disk, Path("/"))
     assert mounts_of(disk.path / "photos") == [disk]
     table.unlink()
     assert Path("/") in {mount.path for mount in mounts_of(Path("/"))}, "as on systems without a table"
@@ -37,8 +39,8 @@ def test_only_the_disks_of_a_folder_are_asked_for_their_number(tmp_path, monkeyp
     for path in (card / "DCIM", server):
         path.mkdir(parents=True)
     disks = [
-        SimpleNamespace(mountpoint=str(server), fstype="macfuse"),
-        SimpleNamespace(mountpoint=card, fstype="exfat"),
+        SimpleNamespace(mountpoint=str(server), fstype="macfuse", opts="rw"),
+        SimpleNamespace(mountpoint=card, fstype="exfat", opts="rw"),
     ]
     monkeypatch.setattr(mounts, "TABLE", tmp_path / "missing")
     monkeypatch.setattr(psutil, "disk_partitions", lambda **_: disks)
@@ -51,6 +53,7 @@ def test_only_the_disks_of_a_folder_are_asked_for_their_number(tmp_path, monkeyp
     monkeypatch.setattr(os, "stat", answer)
     for path in (card, card / "DCIM", card.parent):
         assert devices_without_ctime(path) == {stat(card).st_dev}
+    assert mount_of(card / "DCIM").kind == "exfat"
     assert devices_without_ctime(tmp_path / "other") == frozenset()
     with pytest.raises(AssertionError, match="hang"):
         devices_without_ctime(server)

@@ -311,14 +311,15 @@ def _machine(folder: Path, status: NodeStatus | None) -> list[Finding]:
 
 
 def _file_system(folder: Path) -> Iterator[Finding]:
-    from dfs_core.local.disk_checks import mount_of, mounts, trouble_of
+    from dfs_core.disk.mounts import mount_of
+    from dfs_core.local.disk_checks import trouble_of
 
-    mount = mount_of(folder, mounts())
+    mount = mount_of(folder)
     if mount is None:
         yield Finding("file system", "note", "its type is not known")
         return
     trouble, advice = trouble_of(mount)
-    text = f"{mount.kind} at {mount.place}"
+    text = f"{mount.kind} at {mount.path}"
     yield Finding("file system", _worse(bool(trouble)), f"{text}: {trouble}" if trouble else text, advice)
 
 

@@ -623,9 +623,10 @@ class RepairProgress:
         self._done += max(0, self._left - left)
         self._done_bytes += max(0, self._left_bytes - left_bytes)
         self._left, self._left_bytes = left, left_bytes
-        rate = self._rate.at(now, self._done_bytes)
         if not left:
-            self._done = 0
+            self._done, self._rate = 0, Rate()
             return Repair()
+        self._rate = self._rate.observe(now, self._done_bytes)
+        rate = self._rate.per_s
         eta_s = left_bytes / rate if left_bytes < rate * _ETA_MAX_S else -1.0
         return Repair(self._done + left, left, left_bytes, rate, eta_s)

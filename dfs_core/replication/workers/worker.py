@@ -150,6 +150,8 @@ class Runner:
     def status(self) -> WorkerStatus:
         """The current state of the worker."""
         figures, now = self.worker.figures, self._clock.now()
+        self._rate = self._rate.observe(now, figures.done)
+        self._rate_bytes = self._rate_bytes.observe(now, figures.done_bytes)
         return WorkerStatus(
             name=self.worker.name,
             state=self._state,
@@ -159,8 +161,8 @@ class Runner:
             oldest_s=figures.oldest_s,
             done=figures.done,
             done_bytes=figures.done_bytes,
-            rate=self._rate.at(now, figures.done),
-            rate_bytes=self._rate_bytes.at(now, figures.done_bytes),
+            rate=self._rate.per_s,
+            rate_bytes=self._rate_bytes.per_s,
             last_error=self._named(self._error),
             last_error_s=now - self._failed_at if self._error else -1.0,
             detail=self._named("; ".join(filter(None, (f"only at {self.hours} h" * bool(self.hours), figures.detail)))),

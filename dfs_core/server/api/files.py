@@ -93,8 +93,7 @@ class RunningTransfer:
         self._now = transfers.clock.now
         self._started = self._reported = self._now()
         self._done = self._copied = 0
-        self._rate = Rate()
-        self._rate.at(self._started, 0)
+        self._rate = Rate.begin(self._started)
         self._state, self._error = "active", ""
         self._ended = 0.0
         self._copies: dict[str, int] = {}
@@ -113,7 +112,7 @@ class RunningTransfer:
         if self._state != "active":
             self._transfers.tell(self)  # report each one: the last one cannot be known, and they are few
         elif now - self._reported >= REPORT_INTERVAL_S:
-            self._rate.at(now, self._done)
+            self._rate = self._rate.observe(now, self._done)
             self._reported = now
             self._transfers.tell(self)
 
@@ -134,7 +133,7 @@ class RunningTransfer:
             state=self._state,
             bytes_done=self._done,
             bytes_total=self._done if ended and self._total < 0 else self._total,
-            rate=self._done / elapsed if ended and elapsed > 0 else self._rate.at(now, self._done),
+            rate=self._done / elapsed if ended and elapsed > 0 else self._rate.observe(now, self._done).per_s,
             elapsed_s=elapsed,
             copies=dict(self._copies),
             error=self._error,

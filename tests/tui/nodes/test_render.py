@@ -3,6 +3,7 @@
 import pytest
 
 from dfs_core.client import LayoutPreviewed, Load, NodeBytes
+from dfs_core.util.rate import Rate
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import SAFE, ClusterView, drains_after, reduce
 from dfs_tui.cluster.types import DrainReport, LocalNode, NewNode, ProcessState
@@ -20,7 +21,6 @@ from dfs_tui.nodes.state import NodeRow, NodeState, node_rows, row_id
 from dfs_tui.nodes.traffic import ROUND_TRIPS_MAX, Moved, Traffic
 from dfs_tui.widgets.cells import ASCII, Cell, fit, text_of
 from dfs_tui.widgets.filter import parse_rows
-from dfs_tui.widgets.rate import Rate
 from dfs_tui.widgets.table import GUTTER
 from tests.tui.values import peer_of, preview_of, replace, status_of
 from tests.tui.worlds import IDS, N1, N2, N3, healthy, local, report, view_of

@@ -3,6 +3,7 @@
 import pytest
 
 from dfs_core.client import Transfer as NodeTransfer
+from dfs_core.util.rate import Rate
 from dfs_tui.cluster.events import TransferAdvanced, TransferEnded, TransferHeld, TransferPrioritised, TransferQueued
 from dfs_tui.cluster.types import Direction, TransferState
 from dfs_tui.transfers import state
@@ -19,7 +20,6 @@ from dfs_tui.transfers.state import (
     recent,
     summarise,
 )
-from dfs_tui.widgets.rate import STALLED_S, Rate
 from tests.tui.values import replace, transfer_of
 from tests.tui.worlds import transfers_of
 
@@ -150,39 +150,6 @@ def test_only_a_transfer_with_remaining_files_waits():
     assert book["own/1"].waits, "one of its two files is still to begin"
     book = state.after(book, TransferAdvanced("own/1", 5, 1), 0.0)
     assert not book["own/1"].waits
-
-
-def steady(per_s: float, seconds: float, step_s: float = 0.25) -> Rate:
-    rate = Rate.begin(0.0)
-    for number in range(1, int(seconds / step_s) + 1):
-        rate = rate.observe(number * step_s, int(per_s * number * step_s))
-    return rate
-
-
-def test_a_rate_is_shown_from_the_start_and_follows_a_change_within_a_few_seconds():
-    assert steady(1000, 0.5).per_s == pytest.approx(1000)
-    rate = steady(1000, 20)
-    assert rate.per_s == pytest.approx(1000)
-    for number in range(1, 41):
-        rate = rate.observe(20 + number * 0.25, 20000 + number * 50)
-    assert 200 <= rate.per_s < 400
-
-
-def test_the_remaining_time_needs_enough_data_a_known_size_and_progress():
-    assert steady(1000, 1).remaining_s(10_000, 1.0) is None
-    assert steady(1000, 4).remaining_s(10_000, 4.0) == pytest.approx(6.0)
-    assert steady(1000, 10).remaining_s(-1, 10.0) is None
-    later = 10 + STALLED_S
-    rate = steady(1000, 10).observe(later, 10_000)
-    assert rate.stalled_s(10.5) is None
-    assert rate.stalled_s(later) == pytest.approx(STALLED_S)
-    assert rate.remaining_s(20_000, later) is None
-
-
-def test_a_smaller_total_restarts_the_rate_and_two_at_one_moment_give_none():
-    assert steady(1000, 10).observe(11.0, 0) == Rate.begin(11.0)
-    rate = Rate.begin(5.0).observe(5.0, 100)
-    assert (rate.total, rate.per_s) == (100, 0.0)
 
 
 def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():

@@ -4,16 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from dfs_core.local.disk_checks import Mount, mount_of, mounts, sync_seconds, trouble_of
+from dfs_core.disk.mounts import Mount, mount_of
+from dfs_core.local.disk_checks import sync_seconds, trouble_of
 
 SOUND = frozenset({"rw", "relatime"})
-
-
-def test_the_innermost_mount_counts_and_the_last_of_several_at_one_place():
-    known = [Mount("/", "ext4", SOUND), Mount("/srv", "nfs4", SOUND), Mount("/srv", "xfs", SOUND)]
-    assert mount_of(Path("/srv/dfs"), known) == known[2]
-    assert mount_of(Path("/srv2"), known) == known[0]
-    assert mount_of(Path("/srv"), []) is None
 
 
 @pytest.mark.parametrize(
@@ -29,11 +23,11 @@ def test_the_innermost_mount_counts_and_the_last_of_several_at_one_place():
     ],
 )
 def test_an_unsuitable_file_system_is_named_with_what_to_do(kind, options, said):
-    trouble, advice = trouble_of(Mount("/data", kind, options))
+    trouble, advice = trouble_of(Mount(Path("/data"), kind, options=options))
     assert said in trouble and bool(trouble) == bool(advice) == bool(said)
 
 
 def test_this_machine_is_measured_and_nothing_is_left_behind(tmp_path):
-    assert mount_of(tmp_path, mounts()) is not None
+    assert mount_of(tmp_path) is not None
     assert sync_seconds(tmp_path) > 0
     assert list(tmp_path.iterdir()) == []
