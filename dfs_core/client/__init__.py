@@ -11,7 +11,12 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:  # `as` exports a name for type checkers
     # isort: off
+    from dfs_core.client.blocking import SyncClient as SyncClient
     from dfs_core.client.client import Client as Client, NamePage as NamePage
+    from dfs_core.client.connection import Connecting as Connecting
+    from dfs_core.client.destination import IfExists as IfExists, Place as Place
+    from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
+    from dfs_core.client.excludes import Excluded as Excluded, Rules as Rules
     from dfs_core.client.folders.restore import (
         RestoreWatcher as RestoreWatcher,
         removed_below as removed_below,
@@ -19,21 +24,54 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     )
     from dfs_core.client.folders.retrieve import RetrieveWatcher as RetrieveWatcher, retrieve_folder as retrieve_folder
     from dfs_core.client.folders.store import StoreWatcher as StoreWatcher, store_roots as store_roots
+    from dfs_core.client.local_writer import Afterwards as Afterwards
     from dfs_core.client.timespec import parse_moment as parse_moment
-    from dfs_core.client.download import Retrieval as Retrieval, Retrieved as Retrieved
-    from dfs_core.client.upload import hash_file as hash_file
-    from dfs_core.client.blocking import SyncClient as SyncClient
     from dfs_core.client.tree import (
         Found as Found,
         Problem as Problem,
         Root as Root,
+        Walked as Walked,
         check_distinct as check_distinct,
         is_unchanged as is_unchanged,
         path_below as path_below,
         root_of as root_of,
         walk as walk,
     )
-    from dfs_core.client.destination import IfExists as IfExists, Place as Place
+    from dfs_core.client.upload import Progress as Progress, Source as Source, hash_file as hash_file
+    from dfs_core.encoding.admin_messages import (
+        AccessEntry as AccessEntry,
+        AccessKey as AccessKey,
+        ChangesListed as ChangesListed,
+        FileMended as FileMended,
+        FolderTotal as FolderTotal,
+        FoldersSummed as FoldersSummed,
+        HealthChanged as HealthChanged,
+        HealthFound as HealthFound,
+        HealthItem as HealthItem,
+        HealthReport as HealthReport,
+        HeldFound as HeldFound,
+        KeyChange as KeyChange,
+        KeyVerified as KeyVerified,
+        LayoutFound as LayoutFound,
+        LayoutNode as LayoutNode,
+        LayoutPreviewed as LayoutPreviewed,
+        LockFound as LockFound,
+        MemberChange as MemberChange,
+        MemberExamined as MemberExamined,
+        NodeBytes as NodeBytes,
+        RepairStarted as RepairStarted,
+        ScrubStatus as ScrubStatus,
+        SecretEpochsListed as SecretEpochsListed,
+        SecretRotated as SecretRotated,
+        SnapshotsListed as SnapshotsListed,
+        WorkerReported as WorkerReported,
+        WorkerStatus as WorkerStatus,
+    )
+    from dfs_core.encoding.alert_messages import (
+        AlertTried as AlertTried,
+        AlertsListed as AlertsListed,
+        Receiver as Receiver,
+    )
     from dfs_core.encoding.control_messages import (
         ChunkDamaged as ChunkDamaged,
         ChunkHolders as ChunkHolders,
@@ -49,16 +87,17 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         KeyPage as KeyPage,
         KeysRemoved as KeysRemoved,
         LevelPage as LevelPage,
-        NodeStatus as NodeStatus,
-        PeerConnected as PeerConnected,
         Load as Load,
-        PeerLost as PeerLost,
+        NodeStatus as NodeStatus,
         OperatorStatus as OperatorStatus,
+        PeerConnected as PeerConnected,
+        PeerLost as PeerLost,
         PeerStatus as PeerStatus,
         PendingFree as PendingFree,
         Repair as Repair,
         SettingEntry as SettingEntry,
         SettingsListed as SettingsListed,
+        SmallContent as SmallContent,
         SmallFile as SmallFile,
         StatusReported as StatusReported,
         StoreSettled as StoreSettled,
@@ -67,34 +106,12 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         VersionPage as VersionPage,
         WatchedFolder as WatchedFolder,
     )
-    from dfs_core.encoding.space_messages import CopiesListed as CopiesListed
-    from dfs_core.encoding.space_messages import FolderCopies as FolderCopies
-    from dfs_core.encoding.space_messages import Freeable as Freeable
-    from dfs_core.encoding.space_messages import FreeableFound as FreeableFound
-    from dfs_core.encoding.admin_messages import (
-        AccessEntry as AccessEntry,
-        AccessKey as AccessKey,
-        ChangesListed as ChangesListed,
-        FileMended as FileMended,
-        FoldersSummed as FoldersSummed,
-        FolderTotal as FolderTotal,
-        HealthChanged as HealthChanged,
-        HealthFound as HealthFound,
-        HealthItem as HealthItem,
-        HeldFound as HeldFound,
-        HealthReport as HealthReport,
-        KeyChange as KeyChange,
-        KeyVerified as KeyVerified,
-        LayoutFound as LayoutFound,
-        LayoutNode as LayoutNode,
-        LayoutPreviewed as LayoutPreviewed,
-        MemberChange as MemberChange,
-        MemberExamined as MemberExamined,
-        NodeBytes as NodeBytes,
-        RepairStarted as RepairStarted,
-        ScrubStatus as ScrubStatus,
-        WorkerReported as WorkerReported,
-        WorkerStatus as WorkerStatus,
+    from dfs_core.encoding.message import Message as Message
+    from dfs_core.encoding.space_messages import (
+        CopiesListed as CopiesListed,
+        FolderCopies as FolderCopies,
+        Freeable as Freeable,
+        FreeableFound as FreeableFound,
     )
     from dfs_core.errors import (
         Cancelled as Cancelled,
@@ -109,8 +126,8 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         IntegrityError as IntegrityError,
         InvalidInput as InvalidInput,
         KeyNotFound as KeyNotFound,
-        NodeNotRunning as NodeNotRunning,
         NoMajority as NoMajority,
+        NodeNotRunning as NodeNotRunning,
         NotAdmitted as NotAdmitted,
         NotAllowed as NotAllowed,
         NotEnoughCopies as NotEnoughCopies,
@@ -127,38 +144,46 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
         VersionNotFound as VersionNotFound,
     )
     from dfs_core.transport.control_socket import find_control_socket as find_control_socket
+    from dfs_core.transport.link import Link as Link
     # isort: on
 
 _HOMES = {  # module → its public names
+    "dfs_core.client.blocking": "SyncClient",
     "dfs_core.client.client": "Client NamePage",
+    "dfs_core.client.connection": "Connecting",
+    "dfs_core.client.destination": "IfExists Place",
+    "dfs_core.client.download": "Retrieval Retrieved",
+    "dfs_core.client.excludes": "Excluded Rules",
     "dfs_core.client.folders.restore": "RestoreWatcher removed_below restore_all",
     "dfs_core.client.folders.retrieve": "RetrieveWatcher retrieve_folder",
     "dfs_core.client.folders.store": "StoreWatcher store_roots",
+    "dfs_core.client.local_writer": "Afterwards",
     "dfs_core.client.timespec": "parse_moment",
-    "dfs_core.client.destination": "IfExists Place",
-    "dfs_core.client.download": "Retrieval Retrieved",
-    "dfs_core.client.upload": "hash_file",
-    "dfs_core.client.blocking": "SyncClient",
-    "dfs_core.client.tree": "Found Problem Root check_distinct is_unchanged path_below root_of walk",
+    "dfs_core.client.tree": "Found Problem Root Walked check_distinct is_unchanged path_below root_of walk",
+    "dfs_core.client.upload": "Progress Source hash_file",
+    "dfs_core.encoding.admin_messages": (
+        "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound "
+        "HealthItem HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed LockFound "
+        "MemberChange MemberExamined NodeBytes RepairStarted ScrubStatus SecretEpochsListed SecretRotated "
+        "SnapshotsListed WorkerReported WorkerStatus"
+    ),
+    "dfs_core.encoding.alert_messages": "AlertTried AlertsListed Receiver",
     "dfs_core.encoding.control_messages": (
         "ChunkDamaged ChunkHolders CollectReported EventRecorded EventsDropped FileStored FileVersion Invited "
         "KeyChanged KeyDetail KeyEntry KeyPage KeysRemoved LevelPage Load NodeStatus OperatorStatus PeerConnected "
-        "PeerLost PeerStatus PendingFree SettingEntry SettingsListed SmallFile StatusReported StoreSettled Transfer "
-        "TransferReported VersionPage WatchedFolder"
+        "PeerLost PeerStatus PendingFree Repair SettingEntry SettingsListed SmallContent SmallFile StatusReported "
+        "StoreSettled Transfer TransferReported VersionPage WatchedFolder"
     ),
+    "dfs_core.encoding.message": "Message",
     "dfs_core.encoding.space_messages": "CopiesListed FolderCopies Freeable FreeableFound",
-    "dfs_core.encoding.admin_messages": (
-        "AccessEntry AccessKey ChangesListed FileMended FolderTotal FoldersSummed HealthChanged HealthFound HealthItem "
-        "HealthReport HeldFound KeyChange KeyVerified LayoutFound LayoutNode LayoutPreviewed MemberChange "
-        "MemberExamined NodeBytes Repair RepairStarted ScrubStatus WorkerReported WorkerStatus"
-    ),
     "dfs_core.errors": (
-        "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere "
-        "FileUnusable IntegrityError InvalidInput KeyNotFound NodeNotRunning NoMajority NotAdmitted NotAllowed "
-        "NotEnoughCopies NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError Refused "
-        "StoreError StoreFull VersionChanged VersionNotFound"
+        "Cancelled ChunkCorrupt ChunkNotFound ChunksCondemned ConfigError DfsError FileChanged FileThere FileUnusable "
+        "IntegrityError InvalidInput KeyNotFound NoMajority NodeNotRunning NotAdmitted NotAllowed NotEnoughCopies "
+        "NotFound OutcomeUnknown PeerError PeerTimeout PeerUnreachable ProtocolError Refused StoreError StoreFull "
+        "VersionChanged VersionNotFound"
     ),
     "dfs_core.transport.control_socket": "find_control_socket",
+    "dfs_core.transport.link": "Link",
 }
 _HOME_OF = {name: module for module, names in _HOMES.items() for name in names.split()}
 __all__ = sorted(_HOME_OF)  # noqa: PLE0605 - type checkers read the imports above

@@ -1,29 +1,28 @@
-"""A node as a process, or inside another program: `from dfs_core.server import Node, NodeConfig`.
+"""Run a node as a process, or inside another program: `from dfs_core.server import Node, NodeConfig`.
 
     async with Node(NodeConfig.load("~/photos-node")) as node:
         await node.store("picture_1.png", data)
         assert await node.retrieve("picture_1.png") == data
 
-`dfs-core init` or `dfs-core join` makes the folder (`founding.init`, `joining.join`).
+`init` and `join` create the data directory, as the commands `dfs-core init` and `dfs-core join` do.
 """
 
+from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from dfs_core.server.cluster_init import init
+    from dfs_core.server.cluster_join import join
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.node import Node
 
-__all__ = ["Node", "NodeConfig"]
+__all__ = ["Node", "NodeConfig", "init", "join"]
+
+_MODULES = {"Node": "node", "NodeConfig": "config", "init": "cluster_init", "join": "cluster_join"}
 
 
 def __getattr__(name: str) -> Any:
-    """Import on first use, so that `init` and `join` do not load a whole node."""
-    if name == "Node":
-        from dfs_core.server.node import Node
-
-        return Node
-    if name == "NodeConfig":
-        from dfs_core.server.config import NodeConfig
-
-        return NodeConfig
-    raise AttributeError(name)
+    """Import each name on first use, so that `init` and `join` do not load a whole node."""
+    if name not in _MODULES:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)

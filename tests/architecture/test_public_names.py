@@ -30,7 +30,7 @@ def named_in(section: str) -> set[str]:
 def test_every_public_name_is_documented():
     (functions,) = [part for part in SECTIONS if part.startswith("Functions")]
     documented = {"Client", "SyncClient", *re.findall(r"^(?:async )?def (\w+)", functions, re.MULTILINE)}
-    documented = documented.union(*(named_in(section) for section in ("Values", "Events", "Errors")))
+    documented = documented.union(*(named_in(section) for section in ("Values", "Type aliases", "Events", "Errors")))
     assert set(dfs_core.client.__all__) == documented
 
 
