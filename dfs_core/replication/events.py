@@ -50,9 +50,9 @@ class Subscription:
 class EventBus:
     """Passes events on to all watchers. Publishing never waits."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock = clock
-        self.named: Callable[[str], str] = str  # puts names of nodes into a text
+    def __init__(self, clock: Clock, named: Callable[[str], str] = str) -> None:
+        """`named` replaces the ids of nodes in a text by their names."""
+        self._clock, self.named = clock, named
         self.past: deque[EventRecorded] = deque(maxlen=EVENTS_KEPT_MAX)  # those recorded last
         self._subscriptions: set[Subscription] = set()
 

@@ -216,7 +216,7 @@ class CatalogRenewal:
         """As `LogStore.is_whole`."""
         return False
 
-    def alarm(self) -> list[str]:
+    def alarms(self) -> list[str]:
         """What this node waits for."""
         return [
             f"this node gets its catalog from another full node and answers no questions about files: {self._failure}"

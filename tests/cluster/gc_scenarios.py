@@ -63,14 +63,16 @@ class Moments:
     async def condemn(self, place: SimNode) -> int:
         """Condemn all unreferenced chunks; returns the index of the verdict."""
         full = place.ready.full
-        while await self.cluster.ask(place, full.collecting.worker.round()):
+        while await self.cluster.ask(place, full.gc.worker.round()):
             pass
         return full.applier.condemned_at
 
     async def carried_out(self, index: int, *places: SimNode) -> None:
         """Return when these nodes have executed the verdict."""
         await self.cluster.until(
-            lambda: all(place.ready.healing.fence.up_to >= index for place in places), "the verdict is executed", 30.0
+            lambda: all(place.ready.chunk_service.fence.up_to >= index for place in places),
+            "the verdict is executed",
+            30.0,
         )
 
     def hold_up_deletes(self, place: SimNode) -> asyncio.Event:
@@ -142,7 +144,7 @@ def play_a_commit_while_its_condemnation_is_on_its_way() -> None:
     async def work(at: Moments) -> None:
         first, second, third = at.cluster.nodes
         collector = Sleeping(second, Condemn)  # after it chose the chunks
-        worker, applier = second.ready.full.collecting.worker, second.ready.full.applier
+        worker, applier = second.ready.full.gc.worker, second.ready.full.applier
         condemning = asyncio.create_task(at.cluster.ask(second, worker.round()))
         await collector.asleep.wait()
         stored = await at.store(first, "key", CONTENT)
@@ -212,7 +214,7 @@ def play_a_coordinator_that_sleeps_while_its_holders_restart() -> None:
         for place in (second, third):
             await at.cluster.kill(place, silently=False)
             await at.cluster.start(place)
-            await place.ready.healing.crew.set("collect", "pause")
+            await place.ready.chunk_service.crew.set("collect", "pause")
         await at.carried_out(index, second, third)
         coordinator.awake.set()
         await store

@@ -28,7 +28,7 @@ async def fail(at: Moments, place: SimNode) -> None:
     with pytest.raises(FileChanged):
         await at.cluster.ask(place, writer.store(request, BytesSource(NEW), lambda *_: None))
     await asyncio.sleep(1.0)
-    place.ready.full.discarding.hurry()  # somebody needs the room
+    place.ready.full.aborted_uploads.hurry()  # somebody needs the room
     await asyncio.sleep(20.0)
 
 

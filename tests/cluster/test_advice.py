@@ -431,7 +431,7 @@ async def test_a_node_with_the_only_copies_is_emptied_before_it_is_removed(own_w
         await own_world.put(f"{number}", data=Random(number).randbytes(100_000))
     await says(own_world, "HEALTHY")
     remove = ("remove", other.node_id.short)
-    with patch.object(own_world.node.full.auditing.audit, "only_on", side_effect=NotLeader):
+    with patch.object(own_world.node.full.audit.audit, "only_on", side_effect=NotLeader):
         await advises(own_world, advice.LOOK_AGAIN, *remove)
     before = copies(own_world)
     await own_world.end(other)

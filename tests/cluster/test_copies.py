@@ -30,7 +30,7 @@ async def choose(at: Moments, path: str, copies: int) -> None:
 async def with_two_surplus_copies(at: Moments) -> None:
     """A folder that wants one copy has three. Two nodes know that theirs is too many, and do not delete it yet."""
     for place in at.cluster.nodes:
-        await place.ready.healing.crew.set("rebalance", "pause")
+        await place.ready.chunk_service.crew.set("rebalance", "pause")
     catalog = at.cluster.nodes[0].ready.full.catalog
     await at.store(at.cluster.nodes[0], "one/key", NEW)
     version = catalog.current("one/key")
@@ -39,14 +39,14 @@ async def with_two_surplus_copies(at: Moments) -> None:
     await at.cluster.until(lambda: at.copies(NEW, *at.cluster.nodes) == 3, "all copies are made", 30.0)
     await choose(at, "one", 1)
     chunks = len(at.addresses[NEW])
-    known = [place.ready.healing.surplus for place in at.cluster.nodes]
+    known = [place.ready.chunk_service.surplus for place in at.cluster.nodes]
     await at.cluster.until(lambda: sum(each.length for each in known) == 2 * chunks, "two nodes know it", 60.0)
 
 
 async def let_them_go(at: Moments, least: int = 1) -> None:
     """There are never fewer copies meanwhile."""
     for place in at.cluster.nodes:
-        await place.ready.healing.crew.set("rebalance", "resume")
+        await place.ready.chunk_service.crew.set("rebalance", "resume")
     for _ in range(100):
         check_copies(at, least)
         await asyncio.sleep(0.1)

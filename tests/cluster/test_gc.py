@@ -193,12 +193,12 @@ def test_a_damaged_chunk_that_only_a_vault_still_holds_keeps_nobody_waiting():
         for address in held:
             vault.store.chunks[address] = bytes(len(vault.store.chunks[address]))
             for place, holder in ((first, second), (first, vault), (vault, vault), (vault, first)):
-                place.ready.healing.owed.owe(address, holder.node_id)
+                place.ready.chunk_service.owed.owe(address, holder.node_id)
         for place in (first, vault):
-            await place.ready.healing.owed.flush()
-            assert place.ready.healing.owed.length()
+            await place.ready.chunk_service.owed.flush()
+            assert place.ready.chunk_service.owed.length()
         await at.cluster.until(
-            lambda: not any(place.ready.healing.owed.length() for place in at.cluster.nodes),
+            lambda: not any(place.ready.chunk_service.owed.length() for place in at.cluster.nodes),
             "nobody waits for chunks that nobody needs",
             60.0,
         )

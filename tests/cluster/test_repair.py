@@ -142,7 +142,7 @@ def test_a_slow_node_delays_its_own_transfers_and_not_the_cluster(tmp_path):
             lambda: (
                 len(slow.store.chunks) == 60
                 and not window.used
-                and not any(each.ready.healing.owed.length() for each in cluster.nodes)
+                and not any(each.ready.chunk_service.owed.length() for each in cluster.nodes)
             ),
             "the slow node has every chunk, and nothing waits",
             120.0,

@@ -148,7 +148,7 @@ class SimClient:
 
     async def need_room(self, place: SimNode) -> None:
         """Have deleted at once what failed stores have left, of which others may store the same content."""
-        place.ready.full.discarding.hurry()
+        place.ready.full.aborted_uploads.hurry()
 
     async def churn(self, place: SimNode) -> None:
         """Store a key that nobody else has, and purge it with all that it refers to."""

@@ -420,7 +420,7 @@ class SimCluster:
 
     async def pause(self, worker: str) -> None:
         for place in self.full_nodes:
-            await self.ask(place, place.ready.healing.crew.set(worker, "pause"))
+            await self.ask(place, place.ready.chunk_service.crew.set(worker, "pause"))
 
     # -- asking
 

@@ -133,9 +133,9 @@ class CollectChaos:
         if place.is_vault:
             return
         full = place.ready.full
-        full.collecting.worker.unknown = AllSeeing(self.cluster).unknown
+        full.gc.worker.unknown = AllSeeing(self.cluster).unknown
         writer: FileWriter = full.writer
-        writer.consensus = full.collecting.worker.consensus = SleepyLog(full.consensus, self.random)
+        writer.consensus = full.gc.worker.consensus = SleepyLog(full.consensus, self.random)
 
     # -- what goes on
 
@@ -170,7 +170,7 @@ class CollectChaos:
         while not self._stopping:
             for place in self.cluster.full_nodes:
                 if place.node is not None:
-                    place.node.healing.crew.hurry("collect")
+                    place.node.chunk_service.crew.hurry("collect")
             await asyncio.sleep(self.random.uniform(0.01, 0.1))
 
     async def _storm(self) -> None:
@@ -270,7 +270,7 @@ class CollectChaos:
         return (
             all(known.values())
             and not any((counts.unreferenced, counts.condemned, counts.uploads))
-            and not any(place.ready.healing.owed.length() for place in self.cluster.full_nodes)
+            and not any(place.ready.chunk_service.owed.length() for place in self.cluster.full_nodes)
             and not any(part.writer.window.used for part in parts)
         )
 

@@ -238,7 +238,9 @@ class Simulation:
         await self.luck.end()
         await self._find_damage()
         for place in self.cluster.nodes:
-            await self.cluster.ask(place, place.ready.healing.scrub.start_now())  # only reading finds what has rotted
+            await self.cluster.ask(
+                place, place.ready.chunk_service.scrub.start_now()
+            )  # only reading finds what has rotted
         await self.cluster.until(self._is_level, "all nodes have the same catalog, and nothing waits", SETTLE_WITHIN_S)
 
     async def _find_damage(self) -> None:
@@ -246,7 +248,7 @@ class Simulation:
         for place in self.cluster.nodes:
             await self._all_run()
             node = place.ready
-            checks = [node.healing.state.check]
+            checks = [node.chunk_service.state.check]
             if not place.is_vault:
                 checks += [node.full.log.check, node.full.catalog.check]
             for check in checks:
@@ -266,7 +268,7 @@ class Simulation:
         return all(
             part.consensus.applied_index == newest and part.consensus.leader is not None for part in parts
         ) and not any(
-            place.ready.healing.owed.length() or (not place.is_vault and place.ready.full.writer.window.used)
+            place.ready.chunk_service.owed.length() or (not place.is_vault and place.ready.full.writer.window.used)
             for place in self.cluster.nodes
         )
 

@@ -143,11 +143,6 @@ class Fence:
 
     # -- deleting
 
-    def follow(self, source: VerdictSource) -> None:
-        """Use verdicts from `source`."""
-        self._source = source
-        self._wake.set()
-
     def source_changed(self) -> None:
         """The source may have new verdicts."""
         if self._source.newest > self._up_to:

@@ -155,7 +155,7 @@ class Consensus:
         settings: RaftSettings,
         applied: Callable[[Sequence[Applied]], None],
         snapshots: Snapshots,
-        refused: Callable[[], None] = lambda: None,
+        refused: Callable[[], object] = lambda: None,
         seals: Seals | None = None,
     ) -> None:
         """Call `run` afterwards. `applied` is called in the loop after each durable group of entries, in order.

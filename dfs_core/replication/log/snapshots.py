@@ -207,20 +207,15 @@ class SnapshotFetcher:
         self._transfer = SnapshotTransfer(folder, peers)
         self._wanted: SnapshotWanted | None = None
         self._wake = asyncio.Event()
-        self._offer: Callable[[SnapshotPlace], bool] = lambda place: False
         self._trouble, self._wanted_at = "", 0.0
-
-    def offer_to(self, offer: Callable[[SnapshotPlace], bool]) -> None:
-        """`offer(place)` asks Raft whether it accepts a complete snapshot."""
-        self._offer = offer
 
     def want(self, wanted: SnapshotWanted) -> None:
         """Raft needs entries that `wanted.source` has truncated. Called repeatedly."""
         self._wanted, self._wanted_at = wanted, self._clock.now()
         self._wake.set()
 
-    async def run(self) -> None:
-        """Fetch wanted snapshots for ever."""
+    async def run(self, offer: Callable[[SnapshotPlace], bool]) -> None:
+        """Fetch wanted snapshots until cancelled. `offer(place)` asks Raft whether it accepts a complete snapshot."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -228,7 +223,7 @@ class SnapshotFetcher:
             if wanted is None or (self._folder / INCOMING_NAME).exists():  # the last one is being installed
                 continue
             try:
-                if not self._offer(await self._transfer.fetch(wanted)):
+                if not offer(await self._transfer.fetch(wanted)):
                     (self._folder / INCOMING_NAME).unlink()
                 self._trouble = ""
             except DfsError as error:

@@ -4,6 +4,9 @@ Which role may send a request is checked at the link (`transport/roles.py`). One
 read further in the log than this node may know of a removal that this node has not seen yet. Until this node has caught
 up, it answers such a peer only about the log, the member list and encrypted chunks. Other requests wait for
 LEVEL_WAIT_S and are then refused as stale.
+
+"Read further" compares the revision of the member list, not the applied index: a vault does not follow the log, so full
+nodes would reject all its requests. The revision of a removal is the same on all nodes.
 """
 
 from __future__ import annotations

@@ -80,23 +80,14 @@ class NodeFacts:
     snapshot: int = 0  # the newest one to which a pointer is kept durably
     authority_epoch: int = 0  # the epoch whose recovery authority is known durably
     reports: dict[NodeId, NodeReport] = field(default_factory=dict)
-    met_voters: Callable[[Sequence[bytes]], list[Met]] = (
-        lambda voters: []
-    )  # which starts of the voters this node has met
-    digests: Callable[[], list[CatalogDigest]] = list  # of the catalog, for comparison
-    # functions that return this node's problems in words
-    alarms: list[Callable[[], list[str]]] = field(default_factory=list)
     own_report: NodeReport | None = None  # the latest one, at most a second old
     names: NameBook = field(default_factory=NameBook)
     gateways: list[str] = field(default_factory=list)  # addresses of those that watch this node
-    addresses: Callable[[NodeId], Sequence[str]] = lambda node: ()  # where a member can be dialled
     past_ms: int = 0  # as in NodeReport
     alerts: str = ""  # as in NodeReport
     operators: dict[NodeId, float] = field(default_factory=dict)  # wall clock of the last request of each
     folders: list[WatchedFolder] = field(default_factory=list)  # those that clients keep synchronised now
     load: Load = field(default_factory=Load)
-    coming: Callable[[], int] = int  # as in NodeReport
-    left_over: Callable[[], int] = int
 
     def moved(self, stored: int, served: int) -> None:
         """Count bytes of files that were stored and served."""
@@ -146,27 +137,27 @@ class StatusSource:
         transfers: Transfers,
         agreed: AgreedSettings,
         seen: Callable[[], HealthFound],
-        pending: Callable[[], PendingFree] = PendingFree,
-        awaited: int = 0,
-        witnessed: Callable[[], Sequence[NodeId]] = tuple,
+        met_voters: Callable[[Sequence[bytes]], list[Met]],
+        alarms: Sequence[Callable[[], list[str]]],
+        pending: Callable[[], PendingFree],
+        digests: Callable[[], list[CatalogDigest]],
+        coming: Callable[[], int],
+        left_over: Callable[[], int],
+        awaited: int,
+        witnessed: Callable[[], Sequence[NodeId]],
     ) -> None:
         """`pending()` counts the chunks that will be deleted; it may block. `awaited`: the log index up to which this
-        node waits for its catalog. `witnessed()`: the voters, on a vault that votes.
+        node waits for its catalog. `witnessed()`: the voters, on a vault that votes. Each of `alarms` returns the
+        problems of one part. `met_voters`, `digests`, `coming` and `left_over` supply the fields of NodeReport with
+        these names.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full and full.catalog, full and full.consensus
         self._facts, self._store, self._transfers, self._agreed = facts, store, transfers, agreed
         self._seen, self._pending, self._awaited, self._witnessed = seen, pending, awaited, witnessed
-
-    @property
-    def revision(self) -> int:
-        """How far this node has read, for HELLO and `dispatch`: the revision of its member list.
-
-        This is not its applied index, which grows with every stored file. A vault does not follow the log, so
-        full nodes would refuse all its requests. The revision of a removal is the same on all nodes.
-        """
-        return self._members.revision
+        self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
+        self._coming, self._left_over = coming, left_over
 
     @property
     def applied_index(self) -> int:
@@ -185,7 +176,7 @@ class StatusSource:
     async def report(self) -> NodeReport:
         """What this node tells its peers every second."""
         facts, consensus = self._facts, self._consensus
-        coming = facts.coming()  # before the free space: what is written meanwhile counts twice for a moment, not never
+        coming = self._coming()  # before the free space: what is written meanwhile counts twice for a moment, not never
         usage = await self._store.usage()
         facts.own_report = NodeReport(
             node=facts.node.digest,
@@ -213,14 +204,14 @@ class StatusSource:
             repair_bytes_s=self._agreed.repair_bytes_s,
             scrub_ms=self._agreed.scrub_ms,
             log_term=consensus.durable_term if consensus else 0,
-            met=facts.met_voters(consensus.configuration.voters) if consensus else [],
+            met=self._met_voters(consensus.configuration.voters) if consensus else [],
             level=LEVEL,
             gateways=facts.gateways[:GATEWAYS_MAX],
             operators=[
                 OperatorSeen(node.digest, wall_s)
                 for node, wall_s in sorted(facts.operators.items(), key=lambda seen: -seen[1])[:OPERATORS_MAX]
             ],
-            digests=facts.digests(),
+            digests=self._digests(),
             past_ms=facts.past_ms,
             alerts=facts.alerts,
             detours=[node.digest for node in self._mesh.detours()],
@@ -228,7 +219,7 @@ class StatusSource:
             disk=usage.disk,
             disk_free=usage.disk_free_bytes,
             coming=coming,
-            left_over=facts.left_over(),
+            left_over=self._left_over(),
             held=usage.held_bytes,
             waiting=sorted({folder.waits_on[:ADDRESS_LETTERS_MAX] for folder in facts.folders if folder.waits_on})[
                 :FOLDERS_MAX
@@ -304,7 +295,7 @@ class StatusSource:
             repair=seen.report.repair,
             vaults=seen.report.vaults,
             health_age_s=seen.age_s,
-            alarms=[named(text) for alarm in facts.alarms for text in alarm()],
+            alarms=[named(text) for alarm in self._alarms for text in alarm()],
             repair_bytes_s=self._agreed.repair_bytes_s,
             folders=facts.folders[:FOLDERS_MAX],
             held=HeldHere(facts.hold_s, usage.held_chunks, usage.held_bytes),

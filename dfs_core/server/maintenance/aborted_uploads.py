@@ -40,16 +40,14 @@ KEPT_S, KEPT_MAX = 3600.0, 256  # for how long, and of how many stores
 LATE_S = (0.5, 2.0, 15.0)  # after which holders may have written copies that were on their way
 
 
-async def _tell_nobody(_: NodeId) -> None:
-    """Until the node can report."""
-
-
 class AbortedUploads:
     """One for each full node."""
 
-    def __init__(self, context: FullContext, chunks: ChunkManager) -> None:
-        self._context, self._chunks = context, chunks
-        self.tell: Callable[[NodeId], Awaitable[None]] = _tell_nobody  # sends a node a report
+    def __init__(
+        self, context: FullContext, chunks: ChunkManager, send_report: Callable[[NodeId], Awaitable[None]]
+    ) -> None:
+        """`send_report(node)` sends that node a fresh report of this one."""
+        self._context, self._chunks, self._send_report = context, chunks, send_report
         # The bytes that each failed store has left. The event is set once they are to be deleted.
         self._left: dict[asyncio.Event, int] = {}
 
@@ -70,7 +68,7 @@ class AbortedUploads:
             if not self.left_over_bytes():
                 break
             await self._context.clock.sleep(GONE_LOOK_S)
-        await self.tell(node)
+        await self._send_report(node)
 
     def hurry(self) -> None:
         """Delete now what is kept for now."""

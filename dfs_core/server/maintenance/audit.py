@@ -70,8 +70,6 @@ class AuditService:
             without_space=healing.without_space,
             spares=spares,
         )
-        healing.board.follow(context.consensus.why_undecided)
-        healing.audit_all = self.audit.look_again
 
     @answers(AskItems)
     async def _ask_items(self, exchange: Exchange, request: AskItems) -> None:

@@ -1,6 +1,6 @@
 """The chunks of one node, also of a vault, and the background workers that repair and check them.
 
-A full node adds its own workers with `follow`.
+A full node adds its own workers to the same pool.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable, Sequence
 
 from dfs_core.advice import FREE_DISK, RESUME, advised
-from dfs_core.catalog.query import CatalogReader
+from dfs_core.catalog.apply_context import Applied
 from dfs_core.encoding.control_messages import ChunkDamaged
 from dfs_core.encoding.peer_messages import MembersKnown, NodeReport
 from dfs_core.errors import StoreError
@@ -18,7 +18,7 @@ from dfs_core.limits import SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.placement import holders
 from dfs_core.replication.chunks.budget import Bandwidth
-from dfs_core.replication.chunks.gc_fence import Fence, VoterVerdicts
+from dfs_core.replication.chunks.gc_fence import Fence, OwnVerdicts, VoterVerdicts
 from dfs_core.replication.chunks.inventory import Inventory
 from dfs_core.replication.chunks.manager import ChunkManager
 from dfs_core.replication.chunks.verify import AddressLocks, Verifier, reread
@@ -26,10 +26,10 @@ from dfs_core.replication.log.context import NodeContext
 from dfs_core.replication.log.members import MemberList
 from dfs_core.replication.workers.resync import Mover, PendingCopies, Rebalance, Resync, Surplus
 from dfs_core.replication.workers.scrub import Scrub
-from dfs_core.replication.workers.worker import Worker, WorkerPool
-from dfs_core.server.api.dispatch import Dispatcher
+from dfs_core.replication.workers.worker import WorkerPool
 from dfs_core.server.api.settings import AgreedSettings
 from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.log_replica import LogReplica
 from dfs_core.server.maintenance.health import HealthBoard
 from dfs_core.server.maintenance.repair import WorkersApi
 from dfs_core.server.peer_api import CopiesApi
@@ -69,10 +69,6 @@ class DiskSpace:
         if self._given_up:
             return [advised("the disk or quota of this node is full of other data", FREE_DISK())]
         return ["this node has no space for chunks; new chunks go to other nodes"] if self._full else []
-
-    def refused(self) -> None:
-        """Called when a write of log or catalog found no space: use the reserve. Blocks. StoreError."""
-        self._reserve.give_up()
 
     async def run(self) -> None:
         """Check every second, until cancelled."""
@@ -122,28 +118,35 @@ class ChunkService:
         store: ChunkStore,
         inventory: Inventory,
         capacity_bytes: int,
-        reserve: DiskReserve | None = None,
+        reserve: DiskReserve | None,
+        replica: LogReplica | None,
     ) -> None:
-        """`capacity_bytes`: the capacity with which the store was opened; the layout may have another one by now."""
+        """`capacity_bytes`: the capacity with which the store was opened; the layout may have another one by now.
+
+        `replica` is None on a node without a catalog, which asks the voters which chunks to delete.
+        """
         self._context, self._facts, self._capacity_bytes = context, facts, capacity_bytes
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
-        self.board = HealthBoard(context)
+        self.board = HealthBoard(context, replica.consensus.why_undecided if replica else None)
         self.owed = PendingCopies(context, ResyncQueue(state), self._set_length)
         self.fence = Fence(
             store=store,
             kept=state,
             clock=context.clock,
-            # a full node replaces this by its own catalog
-            source=VoterVerdicts(context.peers, context.members),
+            source=(
+                OwnVerdicts(replica.applier, replica.catalog, replica.consensus.catch_up)
+                if replica
+                else VoterVerdicts(context.peers, context.members)
+            ),
             slowest=self._slowest_fence,
             carried_out=self._carried_out,
             forget=self.owed.forget,
         )
         facts.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}
-        self._catalog: CatalogReader | None = None
-        self.audit_all: Callable[[], None] = _nothing
+        self._catalog = replica.catalog if replica else None
+        self._on_hurry: list[Callable[[], None]] = []
         self.agreed = AgreedSettings(lambda: _of_full_nodes(facts, context.members))
         self.locks = AddressLocks()
         self.chunks = ChunkManager(
@@ -159,14 +162,29 @@ class ChunkService:
         self._add_workers()
         repair = self._repair_api()
         self.take = repair.take  # for notices of the leader to itself
-        self._apis = (
-            self.board,
-            self._upkeep_api(),
-            repair,
-        )
+        self.handlers = (self.board, self._upkeep_api(), repair)
         self.room = DiskSpace(context, reserve, store, self.hurry) if reserve else None
-        facts.alarms += [self.scrub.alarm, self._paused, *([self.room.alarm] if self.room else [])]
+        if replica is not None:
+            self.chunks.wanted.follow(replica.applier, replica.catalog)
+            self.scrub.follow(replica.catalog.check)
+            self.scrub.follow(replica.log.check)
+            replica.observe(self)
         context.members.listen(self._layout_changed)
+
+    def alarms(self) -> list[str]:
+        return [*self.scrub.alarm(), *self._paused(), *(self.room.alarm() if self.room else [])]
+
+    def applied(self, results: Sequence[Applied]) -> None:
+        """Check for new deletion records, because log entries were applied."""
+        self.fence.source_changed()
+
+    def reload_soon(self) -> None:
+        """Check for new deletion records, because a snapshot has replaced the catalog."""
+        self.fence.source_changed()
+
+    def on_hurry(self, callback: Callable[[], None]) -> None:
+        """Call `callback` whenever `hurry` is called."""
+        self._on_hurry.append(callback)
 
     def _paused(self) -> list[str]:
         """The paused workers, in words: a pause survives restarts and is easily forgotten."""
@@ -238,18 +256,6 @@ class ChunkService:
         self.crew.add(self.rebalance)
         self.crew.add(self.scrub, pace=SCRUB_PACE)
 
-    def serve(self, dispatcher: Dispatcher) -> None:
-        """Register the handlers about workers and copies."""
-        for api in self._apis:
-            dispatcher.add(api)
-
-    def follow(self, catalog: CatalogReader, workers: Sequence[Worker]) -> None:
-        """Add what only a full node has: its workers, and its catalog, which names the chunks that are still needed."""
-        self._catalog = catalog
-        self.scrub.follow(catalog.check)
-        for worker in workers:
-            self.crew.add(worker)
-
     async def damaged_here(self, address: Address, text: str) -> None:
         """Set aside a damaged copy of this node, and fetch a good one."""
         self._damaged(self._facts.node, address, text)
@@ -277,7 +283,8 @@ class ChunkService:
         self.surplus.hurry()
         for worker in (self.resync, self.rebalance):
             self.crew.hurry(worker.name)
-        self.audit_all()
+        for callback in self._on_hurry:
+            callback()
 
     async def close(self) -> None:
         """Stop the background work."""
@@ -340,10 +347,6 @@ class ChunkService:
 
     def _set_length(self, length: int) -> None:
         self._facts.resync_length = length
-
-
-def _nothing() -> None:
-    """Only the leader audits."""
 
 
 def _of_full_nodes(facts: NodeFacts, members: MemberList) -> list[NodeReport]:

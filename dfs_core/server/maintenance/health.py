@@ -33,16 +33,13 @@ _LEVELS = ("info", "warning", "error", "error")
 class HealthBoard:
     """The latest report. Reports are ordered by the leader's term, then by their number."""
 
-    def __init__(self, context: NodeContext) -> None:
+    def __init__(self, context: NodeContext, leaderless: Callable[[], str] | None = None) -> None:
+        """On a full node, `leaderless()` returns why there is no leader, or an empty string if there is one. A vault
+        only notices that reports are missing.
+        """
         self._clock, self._events = context.clock, context.events
         self._report, self._heard_at = HealthReport(), context.clock.now()
         self._shown = ""
-        self._leaderless: Callable[[], str] | None = None
-
-    def follow(self, leaderless: Callable[[], str]) -> None:
-        """`leaderless()`: why there is no leader; empty if there is one. A vault only notices that reports are
-        missing.
-        """
         self._leaderless = leaderless
 
     def receive(self, report: HealthReport) -> None:

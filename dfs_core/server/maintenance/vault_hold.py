@@ -74,7 +74,9 @@ class VaultHold:
         self._peers, self._near_at = context.peers, context.clock.now()
         self._alarms: dict[str, str] = {}
         facts.hold_s = self._index.hold_s or 0.0
-        facts.alarms.append(lambda: list(self._alarms.values()))
+
+    def alarms(self) -> list[str]:
+        return list(self._alarms.values())
 
     async def note_known_roots(self, roots: Mapping[Address, int]) -> None:
         """Note the roots of snapshots, with their sizes, that the record of arrivals lacks. `run` finds all others."""

@@ -32,9 +32,19 @@ _MAY = {"read": "read", "store": "read and store files"}
 class Operators:
     """The operators of the cluster, as this node knows them."""
 
-    def __init__(self, *, members: MemberList, facts: NodeFacts, state: NodeState, clock: Clock) -> None:
-        """Blocks."""
-        self.changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] = _never  # of a bucket; a full node says it
+    def __init__(
+        self,
+        *,
+        members: MemberList,
+        facts: NodeFacts,
+        state: NodeState,
+        clock: Clock,
+        changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] | None = None,
+    ) -> None:
+        """Does blocking I/O. On a full node, `changes_rules(request)` says whether it changes a bucket's
+        configuration.
+        """
+        self._changes_rules = changes_rules or _never
         self._members, self._facts, self._state, self._clock = members, facts, state, clock
         kept = state.get(DOCUMENT)
         saved = msgspec.msgpack.decode(kept, type=dict[str, float]) if kept is not None else {}
@@ -48,7 +58,7 @@ class Operators:
         if node is None or member is None or not member.listed:
             raise NotAllowed("this operator is not a member of the cluster any more")
         needed, why = needed_right(exchange.request), "this"
-        if needed == member.can == "store" and await self.changes_rules(exchange.request):
+        if needed == member.can == "store" and await self._changes_rules(exchange.request):
             needed, why = "manage", "changing what is set for a bucket of S3"
         if RIGHTS.index(member.can) < RIGHTS.index(needed):
             raise NotAllowed(

@@ -81,8 +81,6 @@ class RollbackCheck:
         )
         self._saved: list[tuple[NodeId, Incarnation]] = self._met.items()
         self._saved_at = -SAVE_PERIOD_S
-        facts.met_voters = self.met_voters
-        facts.alarms.append(self.alarms)
         self._left_behind = self._split = ""  # why this node's log was given up, or exists twice
         members.listen(self._members_changed)
         self._twin = ""  # why another process seems to run with this node's identity

@@ -220,7 +220,6 @@ class RecoveryParts:
         self._taken_at = -OPERATORS_PAUSE_S  # by an operator
         self._changed = asyncio.Event()
         self.held = ""  # why nothing may be deleted at the moment
-        facts.alarms.append(lambda: [self.held] if self.held else [])
         self._follow()
 
     def applied(self, results: Sequence[Applied]) -> None:

@@ -179,12 +179,11 @@ async def open_seats(folder: Path, count: int, stack: AsyncExitStack, clock: Clo
             applied=lambda results: None,
             snapshots=fetcher,
         )
-        fetcher.offer_to(consensus.take_snapshot)
         source = SnapshotSource(home / "catalog.sqlite", home, clock)
         stack.push_async_callback(source.close)
         seats[node_id(number)] = Seat(consensus, catalog, peers, log, applier, source, fetcher)
     tasks = [asyncio.create_task(seat.consensus.run()) for seat in seats.values()]
-    tasks += [asyncio.create_task(seat.fetcher.run()) for seat in seats.values()]
+    tasks += [asyncio.create_task(seat.fetcher.run(seat.consensus.take_snapshot)) for seat in seats.values()]
 
     async def stop() -> None:
         for task in tasks:

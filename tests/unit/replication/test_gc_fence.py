@@ -22,7 +22,7 @@ from dfs_core.transport.mesh import Mesh
 from tests.support.damaged_files import damage
 from tests.world import until
 
-from .chunk_world import KeptInMemory, ToldVerdicts, beside, make_fence, node_id
+from .chunk_world import KeptInMemory, beside, make_fence, node_id
 
 TEA, MILK = b"tea" * 100, b"milk" * 100
 OF_TEA, OF_MILK = Address.of(TEA), Address.of(MILK)
@@ -144,24 +144,23 @@ async def test_a_store_names_an_index_that_holders_have_already_reached():
 async def test_verdicts_from_another_source_continue_at_the_fence(holder):
     holder.source.condemn(5, OF_TEA)
     await holder.fence.step()
-    other = ToldVerdicts()
+    fence, other = make_fence(holder.store, holder.kept)  # as after a restart with a new catalog
     other.condemn(5, OF_MILK)
     other.condemn(6, OF_TEA)
-    holder.fence.follow(other)
-    assert await holder.fence.step()
-    assert holder.fence.up_to == holder.fence.newest == 6
+    assert await fence.step()
+    assert fence.up_to == fence.newest == 6
 
 
 async def test_an_error_that_stops_the_fence_is_logged_once(holder, monkeypatch, caplog):
     """A vault without a majority of the voters asks again every second, for days perhaps."""
     ask = AsyncMock(side_effect=holder.source.verdict)
     monkeypatch.setattr(holder.source, "verdict", ask)
+    holder.source.poll_s = 0.0
 
     async def tried(*, fails):
         ask.reset_mock()
         while ask.call_count < 5:
             holder.source.failure = NoMajority([f"{ask.call_count}"]) if fails else None
-            holder.fence.follow(holder.source)
             await asyncio.sleep(0)
 
     async with beside(holder.fence.run()):

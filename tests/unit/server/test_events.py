@@ -96,7 +96,7 @@ async def test_versions_are_read_for_watchers_only(world, monkeypatch):
 async def test_changes_beyond_a_limit_are_counted(world):
     watcher, changes = world.node.events.subscribe(), range(1, EVENTS_PENDING_MAX + 4)
     news = [Applied(0, b"", Outcome(), (apply_context.KeyChanged("no such key", number, False),)) for number in changes]
-    world.node.full.announcer.applied(news)
+    world.node.full.apply_listener.applied(news)
     while not isinstance(event := await watcher.next(), EventsDropped):  # workers report, too
         pass
     assert event == EventsDropped(3)

@@ -91,8 +91,7 @@ def test_a_node_keeps_the_newest_report_and_a_vault_notices_their_end():
 async def test_watchers_hear_of_changes_only(assumed, states, recorded):
     clock = ManualClock(now=1000.0)  # the machine has run for a while
     events, heard, changed = EventBus(clock), [], []
-    watcher, board = events.subscribe(), HealthBoard(context(clock=clock, events=events))
-    board.follow(lambda: assumed)
+    watcher, board = events.subscribe(), HealthBoard(context(clock=clock, events=events), lambda: assumed)
     running = asyncio.create_task(board.run())
     for number, state in enumerate(states):
         await clock.sleeping()

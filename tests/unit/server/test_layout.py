@@ -111,7 +111,7 @@ async def test_a_vault_that_calls_itself_a_full_node_sets_nothing(own_world):
     for node in (vault.node_id, NodeId(b"n" * 32)):  # the second is no member
         vault.context.reports[node] = report(9, "full", 10**9, 10**7)
     await own_world.client.change_setting("repair_bytes_s", 10**6)
-    await until(lambda: vault.healing.agreed.repair_bytes_s == 10**6)
+    await until(lambda: vault.chunk_service.agreed.repair_bytes_s == 10**6)
 
 
 async def chunks_of(world: World, key: str) -> set[Address]:

@@ -130,4 +130,4 @@ async def test_an_address_given_to_a_node_with_chunks_of_its_own_is_refused(moun
             await Node(NodeConfig.load(folder)).start()
     assert not (folder / OBJECTS_NAME).exists()
     async with Node(NodeConfig.load(folder)) as node:
-        assert node.healing
+        assert node.chunk_service

@@ -85,7 +85,7 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
 
 
 async def test_a_holder_passes_on_what_it_is_asked_to(world, store):
-    owed = world.node.healing.owed
+    owed = world.node.chunk_service.owed
     for request in (StoreChunk(TEA.digest, 3), StoreChunk(TEA.digest, 3, pass_on=True)):
         before = owed.length()
         await ask(world, request, b"tea")
@@ -161,7 +161,7 @@ async def test_members_are_sent_to_nodes_with_an_older_list(world, peers):
 
 
 async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(world, store):
-    healing, revision = world.node.healing, world.node.full.context.members.revision
+    healing, revision = world.node.chunk_service, world.node.full.context.members.revision
     before, released = healing.owed.length(1, 1), healing.surplus.length
     assert await ask(world, OweChunks(BOTH, bytes([1, 2]), revision=0)) == Done()
     assert healing.owed.length(1, 1) == before + 1

@@ -161,7 +161,7 @@ async def test_a_damaged_copy_is_set_aside_reported_and_replaced(own_world):
 
 
 async def test_copies_for_a_node_that_comes_and_goes_wait_only_while_it_is_there(own_world):
-    client, laptop, owed = own_world.client, await own_world.join(), own_world.node.healing.owed
+    client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.owed
     await client.set_worker("resync", "pause")
 
     async def comes_and_goes(away_s: int) -> None:
@@ -169,7 +169,7 @@ async def test_copies_for_a_node_that_comes_and_goes_wait_only_while_it_is_there
         await until(lambda: bool(own_world.node.full.context.members.layout.guests) is (away_s > 0))
 
     async def waiting(content: bytes) -> int:
-        own_world.node.healing.pass_on([Address.of(content)], None)
+        own_world.node.chunk_service.pass_on([Address.of(content)], None)
         await owed.flush()
         return owed.length()
 
@@ -183,7 +183,7 @@ async def test_copies_for_a_node_that_comes_and_goes_wait_only_while_it_is_there
 
 async def test_repair_forgets_what_is_deleted_everywhere(own_world):
     """A vault that holds such chunks would give them back."""
-    client, owed = own_world.client, own_world.node.healing.owed
+    client, owed = own_world.client, own_world.node.chunk_service.owed
     await client.set_worker("resync", "pause")
     await client.store("a", bytes(CHUNK))
     (address,) = own_world.chunks[own_world.node.node_id].chunks

@@ -133,8 +133,8 @@ async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world
     await own_world.client.remove("film", purge=True)
     old = set(held)
     await begin(own_world, len(old) + 40, data)
-    await until(lambda: own_world.node.full.discarding.left_over_bytes() > 0)
-    own_world.node.full.discarding.hurry()
+    await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
+    own_world.node.full.aborted_uploads.hurry()
     await until(lambda: set(held) == old)
 
 
@@ -142,7 +142,7 @@ async def test_what_many_failed_stores_have_left_is_not_remembered(own_world, mo
     monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
     held = own_world.chunks[own_world.node.node_id].chunks
     await begin(own_world, 10)
-    await until(lambda: own_world.node.full.discarding.left_over_bytes() > 0)
+    await until(lambda: own_world.node.full.aborted_uploads.left_over_bytes() > 0)
     kept = len(held)
     await begin(own_world, kept + 10)
     await until(lambda: len(held) == kept)

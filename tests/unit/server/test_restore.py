@@ -328,9 +328,9 @@ async def test_a_full_node_that_no_vault_knows_does_not_stop_a_restore():
 async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_result(cluster, monkeypatch):
     """Nobody is told that it failed before the vaults have everything, or because of a router."""
     monkeypatch.setattr(restore_drill, "FIRST_S", 0.0)
-    worker = cluster.full.full.drilling
+    worker = cluster.full.full.drill
     with monkeypatch.context() as patch:
-        patch.setattr(cluster.full.healing.board, "seen", lambda: HealthFound(HealthReport(), "HEALTHY", [], 0.0))
+        patch.setattr(cluster.full.chunk_service.board, "seen", lambda: HealthFound(HealthReport(), "HEALTHY", [], 0.0))
         assert not await worker.step(), "health does not promise anything yet"
     await until(lambda: cluster.full.health.report.vaults.restorable)
     with monkeypatch.context() as patch:

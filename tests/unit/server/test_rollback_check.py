@@ -123,7 +123,7 @@ def test_links_to_an_outdated_process_of_a_node_are_closed(bench):
 def test_reports_contain_the_known_starts_of_the_voters(bench):
     bench.meet(THIRD, 3, b"t")
     bench.meet(VAULT, 3)
-    assert bench.facts.met_voters([ME.digest, THIRD.digest]) == [Met(THIRD.digest, 3, b"t")]
+    assert bench.standing.met_voters([ME.digest, THIRD.digest]) == [Met(THIRD.digest, 3, b"t")]
 
 
 @pytest.mark.parametrize("met", [Met(ME.digest, 6, b"x"), Met(ME.digest, 5, b"x")])
@@ -143,7 +143,7 @@ def test_a_refused_node_shows_who_refuses_it_and_why(bench, caplog):
     for _ in range(3):
         bench.standing.read_reports(bench)
     both = f"{str(OTHER)[:12]}, {str(THIRD)[:12]}: this node is refused: its disk went back"
-    assert bench.facts.alarms[0]() == [both]
+    assert bench.standing.alarms() == [both]
     assert [entry.message for entry in caplog.records] == [both], "said once"
     bench.down.clear()
     bench.standing.read_reports(bench)

@@ -102,7 +102,7 @@ async def test_the_vault_itself_tells_that_much_was_deleted_that_it_is_full_alon
             clock.advance(seconds)
             await store.save()
             await hold.update_alarms()
-            return " | ".join(facts.alarms[0]())
+            return " | ".join(hold.alarms())
 
         assert await told() == "" and facts.hold_s == HOLD_S_DEFAULT
         store.index.hold({Address.of(b"snapshots"): SNAPSHOTS_BYTES}, store.up_s)

@@ -57,14 +57,14 @@ async def taken(node):
 
 
 async def root_of(node, kept):
-    sealed = await node.healing.store.get(Address(kept.root))
+    sealed = await node.chunk_service.store.get(Address(kept.root))
     secrets = node.full.recovery.keyring.secrets
     return open_snapshot_root(sealed, secrets=secrets, cluster=node.cluster, number=kept.number)
 
 
 async def content_of(node, kept):
     target = io.BytesIO()
-    await fetch_snapshot(await root_of(node, kept), node.healing.store.get, target, cluster=node.cluster)
+    await fetch_snapshot(await root_of(node, kept), node.chunk_service.store.get, target, cluster=node.cluster)
     return target.getvalue()
 
 
@@ -88,12 +88,12 @@ async def test_a_sealed_snapshot_round_trips_even_if_one_chunk_of_a_group_is_mis
 
     addresses = [Address(ref.address) for _, ref in (await root_of(node, kept)).chunks()]
     for address in addresses:
-        chunk = await node.healing.store.get(address)
-        await node.healing.store.delete(address)
+        chunk = await node.chunk_service.store.get(address)
+        await node.chunk_service.store.delete(address)
         assert await content_of(node, kept) == content
-        await node.healing.store.put(address, chunk)
+        await node.chunk_service.store.put(address, chunk)
     for address in addresses[:2]:
-        await node.healing.store.delete(address)
+        await node.chunk_service.store.delete(address)
     with pytest.raises(ChunkNotFound, match=str(addresses[1])):
         await content_of(node, kept)
 
@@ -103,7 +103,9 @@ async def test_a_root_of_a_newer_format_asks_for_an_upgrade(node):
     with pytest.raises(SealBroken):
         await content_of(node, replace(kept, number=2))
     secrets = node.full.recovery.keyring.secrets
-    plain = open_root(await node.healing.store.get(Address(kept.root)), secrets=secrets, cluster=node.cluster, number=1)
+    plain = open_root(
+        await node.chunk_service.store.get(Address(kept.root)), secrets=secrets, cluster=node.cluster, number=1
+    )
     newer = msgspec.msgpack.encode({**msgspec.msgpack.decode(plain), "format": 2})
     for content, why in ((newer, "upgrade"), (b"\xc1", "malformed")):
         sealed = seal_root(content, secrets=secrets, epoch=1, cluster=node.cluster, number=1)

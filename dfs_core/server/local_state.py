@@ -1,0 +1,181 @@
+"""The first stage of starting a node: open what it keeps in its data directory, except the log and the catalog.
+
+Nothing here uses the network. Everything that is opened is pushed onto the node's exit stack immediately, so a start
+that fails half way releases the directory's lock and closes its files.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+
+from dfs_core.advice import BEGIN_ANEW, advised
+from dfs_core.crypto.identity import Identity
+from dfs_core.errors import ConfigError, InvalidInput, StoreError
+from dfs_core.replication.chunks.inventory import InventoriedStore, Inventory
+from dfs_core.replication.log.admission import TimedInvitations
+from dfs_core.replication.log.members import MemberList
+from dfs_core.replication.log.start_counter import StartCounter
+from dfs_core.server.api.node_names import NameBook, kept_names, name_at_start
+from dfs_core.server.api.status import NodeFacts
+from dfs_core.server.config import (
+    CONFIG_COPY,
+    CONFIG_NAME,
+    IDENTITY_NAME,
+    OBJECTS_NAME,
+    OLDER_COPY_NAME,
+    NodeConfig,
+    configs_in,
+    lost_config,
+)
+from dfs_core.server.db_upgrade import adopt_databases
+from dfs_core.server.environment import Environment
+from dfs_core.server.maintenance.vault_hold import with_hold
+from dfs_core.server.members.heartbeat import remembered_members
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.store.base import ChunkStore
+from dfs_core.store.data_dir import DataFolder
+from dfs_core.store.node_state import NodeState
+from dfs_core.store.open import open_objects
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, kw_only=True)
+class LocalState:
+    """The open data directory of a node, and what was read from it."""
+
+    data_dir: DataFolder
+    identity: Identity
+    keyring: Keyring | None  # None on a vault, which has no secrets
+    state: NodeState
+    start_counter: StartCounter
+    nonce: bytes  # distinguishes this process from another one with the same incarnation number
+    invitations: TimedInvitations
+    backend: ChunkStore  # the chunk store without its inventory; on a vault it includes the deletion hold
+    inventory: Inventory
+    chunk_store: InventoriedStore
+    members: MemberList
+    facts: NodeFacts
+
+
+async def open_local_state(config: NodeConfig, environment: Environment, stack: AsyncExitStack) -> LocalState:
+    """Lock and open the data directory, and increment the node's incarnation number.
+
+    Raises StoreError or ConfigError, with advice in the text, if the directory cannot be used.
+    """
+    data_dir = await asyncio.to_thread(DataFolder.open, config.data_dir)
+    stack.callback(data_dir.close)
+    identity, role = await asyncio.to_thread(_read_identity, data_dir), data_dir.marker.role
+    await asyncio.to_thread(_back_up_config, data_dir)
+    await asyncio.to_thread(adopt_databases, data_dir.path)
+    keyring = await asyncio.to_thread(Keyring, data_dir) if role == "full" else None
+
+    state = await asyncio.to_thread(NodeState, data_dir.path / "state.sqlite")
+    stack.push_async_callback(asyncio.to_thread, state.close)
+    start_counter = await asyncio.to_thread(StartCounter, identity.node_id, state, data_dir.path)
+    boot = await asyncio.to_thread(start_counter.count)
+    invitations = TimedInvitations(state, environment.clock)
+
+    inventory = Inventory(environment.token(16))
+    backend = await _open_backend(data_dir, config, environment)
+    chunk_store = InventoriedStore(backend, inventory)
+    stack.push_async_callback(chunk_store.close)
+
+    members = MemberList(await asyncio.to_thread(remembered_members, state))
+    names = NameBook(members, await asyncio.to_thread(kept_names, state))
+    names.sign_own(identity, await asyncio.to_thread(name_at_start, state, config.name, environment.host_name()), boot)
+    return LocalState(
+        data_dir=data_dir,
+        identity=identity,
+        keyring=keyring,
+        state=state,
+        start_counter=start_counter,
+        nonce=environment.token(16),
+        invitations=invitations,
+        backend=backend,
+        inventory=inventory,
+        chunk_store=chunk_store,
+        members=members,
+        facts=NodeFacts(
+            node=identity.node_id,
+            cluster=data_dir.marker.cluster,
+            role=role,
+            boot=boot,
+            config=config,
+            listen="",
+            advertise=(),
+            control="",
+            pid=os.getpid(),
+            names=names,
+        ),
+    )
+
+
+def _read_identity(data_dir: DataFolder) -> Identity:
+    """Read the node's private key, and check that it belongs to this directory. Does blocking I/O."""
+    if data_dir.marker.role == "operator":
+        raise ConfigError(
+            f"{data_dir.path} is an operator's folder: no node runs in it. Commands use it with --operator-dir"
+        )
+    pem = data_dir.read_secret("identity", IDENTITY_NAME)
+    try:
+        identity = Identity.from_pem(pem)
+    except InvalidInput as error:
+        fact = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Only a backup of this file helps, if there is one"
+        raise StoreError(advised(fact, BEGIN_ANEW())) from None
+    if identity.node_id != data_dir.marker.node:
+        raise StoreError(
+            f"{data_dir.path}: the key in identity/{IDENTITY_NAME} is not that of the node in the marker;"
+            " put the right key back"
+        )
+    return identity
+
+
+async def _open_backend(data_dir: DataFolder, config: NodeConfig, environment: Environment) -> ChunkStore:
+    """Open the chunk store, and wrap it in the deletion hold if this node has one."""
+    chunks = await _open_chunks(data_dir, config, environment)
+    try:
+        return await with_hold(chunks, data_dir, config, environment.clock)
+    except BaseException:
+        await chunks.close()
+        raise
+
+
+async def _open_chunks(data_dir: DataFolder, config: NodeConfig, environment: Environment) -> ChunkStore:
+    """Raises ConfigError if the chunks are in object storage and the settings do not say where."""
+    marker, index = data_dir.marker, data_dir.path / OBJECTS_NAME
+    if config.chunks:
+        return await open_objects(
+            config.chunks,
+            index=index,
+            node=str(marker.node),
+            capacity_bytes=marker.capacity,
+            durability=config.durability,
+            cluster=str(marker.cluster),
+        )
+    if await asyncio.to_thread(index.exists):  # an empty local chunk store would look as if all chunks were lost
+        raise ConfigError(
+            f"{data_dir.path}: the chunks of this node are in object storage, but the setting 'chunks' is missing"
+        )
+    return await environment.open_store(data_dir.path, capacity_bytes=marker.capacity, durability=config.durability)
+
+
+def _back_up_config(data_dir: DataFolder) -> None:
+    """Restore node.toml from its backup copy if it was lost, and update the copy if it differs."""
+    path, copy = data_dir.path / CONFIG_NAME, data_dir.path / CONFIG_COPY
+    lost, (content, copied) = lost_config(data_dir.path), configs_in(data_dir.path)
+    if lost is not None:
+        _log.warning("%s was missing or damaged, and has the settings of the last start again", path)
+    settings = lost or content
+    try:
+        if settings and (content != settings or path.stat().st_size != len(settings)):
+            data_dir.replace_document(CONFIG_NAME, settings)
+        if settings and (copied != settings or not copy.exists() or copy.stat().st_size != len(settings)):
+            data_dir.keep_copy(CONFIG_NAME, settings)
+        (data_dir.path / OLDER_COPY_NAME).unlink(missing_ok=True)
+    except (OSError, StoreError) as error:  # a full disk: the next start tries again
+        _log.warning("the settings were not copied: %s", error)

@@ -1,0 +1,131 @@
+"""A full node's replica of the Raft log: the log file, the catalog that is built from it, and the consensus module.
+
+The replica is opened before the other parts of a full node, because nearly all of them read the catalog or propose
+commands. It also keeps the log short: it deletes old entries, and sends or fetches a catalog snapshot when a node needs
+entries that were deleted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from dfs_core.catalog.apply_context import Applied
+from dfs_core.catalog.query import CatalogReader
+from dfs_core.encoding.peer_messages import FetchSnapshot
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.compaction import LogCompactor
+from dfs_core.replication.log.consensus import Consensus
+from dfs_core.replication.log.context import FullContext, NodeContext
+from dfs_core.replication.log.snapshots import SnapshotFetcher, SnapshotSource
+from dfs_core.replication.log.start_counter import StartCounter
+from dfs_core.replication.log.witness import EntrySealer
+from dfs_core.server.api.dispatch import answers
+from dfs_core.server.db_repair import open_log_and_catalog
+from dfs_core.server.environment import Environment
+from dfs_core.server.recovery.keyring import Keyring
+from dfs_core.transport.exchange import Exchange
+
+
+class CatalogObserver(Protocol):
+    """A part that keeps something of the catalog in memory. Both methods are called in the event loop."""
+
+    def applied(self, results: Sequence[Applied]) -> None:
+        """Note that these log entries were applied."""
+
+    def reload_soon(self) -> None:
+        """Note that a snapshot has replaced the whole catalog."""
+
+
+class LogReplica:
+    """The log, the catalog and the consensus module of one full node."""
+
+    def __init__(
+        self,
+        context: NodeContext,
+        *,
+        data_dir: Path,
+        start_counter: StartCounter,
+        keyring: Keyring,
+        disk_full: Callable[[], object],
+        environment: Environment,
+    ) -> None:
+        """Open the log and the catalog. Does blocking I/O. `disk_full` is called in a thread when a write finds no
+        space.
+
+        Raises FileDamaged if one of the files must be rebuilt, CatalogWanted if the catalog must be fetched from
+        another node, and StoreError if the disk fails.
+        """
+        self.keyring, self.catalog_path = keyring, data_dir / "catalog.sqlite"
+        self._observers: list[CatalogObserver] = []
+        full_nodes = [member.node for member in context.members.layout.members if member.holds_secrets]
+        log, applier = open_log_and_catalog(data_dir, full_nodes, start_counter)
+        fetcher = SnapshotFetcher(
+            folder=data_dir,
+            log=log,
+            applier=applier,
+            peers=context.peers,
+            clock=context.clock,
+            installed=self._catalog_replaced,
+        )
+        catalog = CatalogReader(self.catalog_path)
+        consensus = Consensus(
+            node=context.node,
+            log=log,
+            applier=applier,
+            peers=context.peers,
+            clock=context.clock,
+            random=environment.random,
+            settings=environment.raft,
+            applied=self._applied,
+            snapshots=fetcher,
+            refused=disk_full,
+            seals=EntrySealer(
+                cluster=context.cluster,
+                secrets=lambda: keyring.secrets,
+                ahead=keyring.ahead,
+                is_vault=lambda node: context.members.layout.has_role(NodeId(node), "vault"),
+            ),
+        )
+        self.log, self.applier, self.catalog, self.consensus, self.fetcher = log, applier, catalog, consensus, fetcher
+        self.context = FullContext(**vars(context), consensus=consensus, catalog=catalog)
+        self._source = SnapshotSource(self.catalog_path, data_dir / "tmp", context.clock)
+        self._compactor = LogCompactor(
+            self.context, log=log, applier=applier, source=self._source, bytes_kept=environment.log_kept_bytes
+        )
+
+    def observe(self, observer: CatalogObserver) -> None:
+        """Notify `observer` of every change of the catalog. No entry is applied before the consensus module runs."""
+        self._observers.append(observer)
+
+    def snapshot_tasks(self) -> list[Coroutine[Any, Any, None]]:
+        """Return the tasks that fetch snapshots and compact the log. They run as long as the node does."""
+        return [self.fetcher.run(self.consensus.take_snapshot), self._compactor.run()]
+
+    @answers(FetchSnapshot)
+    async def _fetch_snapshot(self, exchange: Exchange, request: FetchSnapshot) -> None:
+        self.consensus.learn_committed(request.index, request.term)
+        page, data = await self._source.page(request)
+        await exchange.respond(page)
+        await exchange.send(data, last=True)
+
+    def _applied(self, results: Sequence[Applied]) -> None:
+        for observer in self._observers:
+            observer.applied(results)
+
+    def _catalog_replaced(self) -> None:
+        for observer in self._observers:
+            observer.reload_soon()
+
+    async def close(self) -> None:
+        """Wait for a snapshot that is being written, then close the files."""
+        await self._source.close()
+        for file in (self.catalog, self.applier, self.log):
+            await asyncio.to_thread(file.close)
+
+    def abandon(self) -> None:
+        """Close the files without waiting for anything, as the end of a process does. See `Node.abandon`."""
+        for file in (self.catalog, self.applier, self.log):
+            file.close()

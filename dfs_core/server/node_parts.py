@@ -1,0 +1,319 @@
+"""The second stage of starting a node: build its parts from the open data directory and connect them to each other.
+
+    mesh → log replica (full nodes) → chunk service → full parts, or witness role → status, heartbeat → request handlers
+
+Each part receives what it needs through its constructor, from local variables. Two dependencies are cycles, and only
+these use a `Forward` reference: the mesh calls back into nearly all parts, and the cleanup of failed uploads sends
+reports that describe it. Neither is used before `Node.start` lets the mesh connect.
+"""
+
+# ruff: noqa: PLW0108 - the lambdas delay `Forward.get` until they are called
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from dfs_core.catalog.snapshot import SnapshotFacts
+from dfs_core.crypto.recovery import RecoverySheet
+from dfs_core.encoding.control_messages import PendingFree
+from dfs_core.replication.events import EventBus
+from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.server.api.dispatch import Dispatcher
+from dfs_core.server.api.files import Transfers
+from dfs_core.server.api.node_names import NamesApi
+from dfs_core.server.api.status import LinksApi, StatusApi, StatusSource, ask_elsewhere
+from dfs_core.server.db_repair import CatalogRenewal, CatalogWanted
+from dfs_core.server.environment import Environment
+from dfs_core.server.full_node import FullParts, build_full_parts
+from dfs_core.server.local_state import LocalState
+from dfs_core.server.log_replica import LogReplica
+from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.maintenance.vault_hold import HoldApi, VaultHold
+from dfs_core.server.members.addresses import AddressAnnouncer, AddressBook
+from dfs_core.server.members.connectivity import ExaminingApi
+from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
+from dfs_core.server.members.operators import Operators
+from dfs_core.server.members.rollback_check import RollbackCheck
+from dfs_core.server.peer_api import PeerApi
+from dfs_core.server.peer_events import PeerEvents
+from dfs_core.server.recovery.service import PointersApi
+from dfs_core.server.witness_role import WitnessRole
+from dfs_core.store.deletion_hold import HoldingStore
+from dfs_core.transport.listener import TlsNetwork
+from dfs_core.transport.mesh import Mesh
+from dfs_core.util.forward import Forward
+
+
+@dataclass(frozen=True, kw_only=True)
+class NodeParts:
+    """The parts of a node that its life cycle needs. `build_node_parts` creates them."""
+
+    local: LocalState
+    context: NodeContext
+    transfers: Transfers
+    announcer: AddressAnnouncer
+    pointers: PointerBook
+    rollback_check: RollbackCheck
+    chunk_service: ChunkService
+    hold: VaultHold | None  # None if this node deletes chunks immediately
+    status: StatusSource
+    heartbeat: Heartbeat
+    peer_events: PeerEvents
+    peer_api: PeerApi
+    dispatcher: Dispatcher
+    # Exactly one of these three is set.
+    full: FullParts | None
+    renewal: CatalogRenewal | None  # on a full node that waits for a catalog; until then it acts like a vault
+    witness_role: WitnessRole | None  # on a vault
+
+
+async def build_node_parts(
+    local: LocalState, environment: Environment, stack: AsyncExitStack, forwarded: Callable[[], tuple[str, ...]]
+) -> NodeParts:
+    """Build all parts, and push those that must be closed onto `stack`. Nothing connects or listens yet.
+
+    `forwarded()` returns the addresses at which a router forwards connections to this node.
+    """
+    facts, members, data_dir, clock = local.facts, local.members, local.data_dir.path, environment.clock
+    events = EventBus(clock, facts.names.in_text)
+    transfers = Transfers(clock, events)
+    rollback_check = await asyncio.to_thread(RollbackCheck, local.state, facts, local.nonce, members)
+    stack.push_async_callback(rollback_check.close)
+
+    later: Forward[NodeParts] = Forward("the node")
+    mesh = _build_mesh(local, environment, rollback_check, later)
+    stack.push_async_callback(mesh.close)
+    address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
+    context = NodeContext(
+        node=facts.node,
+        cluster=facts.cluster,
+        clock=clock,
+        token=environment.token,
+        events=events,
+        members=members,
+        peers=mesh,
+        reports=facts.reports,
+    )
+    pointers = PointerBook(local.state, facts.cluster, members, authority_changed=mesh.set_authority, kept=facts.keeps)
+
+    reserve = environment.reserve(data_dir)
+    opened = _open_replica(context, local, environment, reserve.give_up if reserve else lambda: None)
+    replica = opened if isinstance(opened, LogReplica) else None
+    if replica is not None:
+        stack.push_async_callback(replica.close)
+    chunk_service = ChunkService(
+        context,
+        facts=facts,
+        state=local.state,
+        store=local.chunk_store,
+        inventory=local.inventory,
+        capacity_bytes=local.data_dir.marker.capacity,
+        reserve=reserve,
+        replica=replica,
+    )
+    stack.push_async_callback(chunk_service.close)
+    hold = None
+    if isinstance(local.backend, HoldingStore):
+        hold = VaultHold(context, local.backend, facts)
+        await hold.note_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
+
+    full, renewal, witness_role = None, None, None
+    role: FullParts | CatalogRenewal | WitnessRole
+    if replica is not None:
+        context = replica.context
+        role = full = build_full_parts(
+            replica,
+            local=local,
+            chunk_service=chunk_service,
+            pointers=pointers,
+            transfers=transfers,
+            send_report=lambda node: later.get().heartbeat.tell(node),
+            environment=environment,
+        )
+        stack.push_async_callback(full.writer.close)
+    elif isinstance(opened, CatalogWanted):
+        role = renewal = CatalogRenewal(
+            context, data_dir, opened, partial(_rescue_catalog, local, pointers, chunk_service)
+        )
+    else:
+        role = witness_role = WitnessRole(context, local, environment, stack)
+        await witness_role.start()
+
+    links = LinksApi(context)
+    status = StatusSource(
+        context,
+        facts=facts,
+        store=local.chunk_store,
+        transfers=transfers,
+        agreed=chunk_service.agreed,
+        seen=chunk_service.board.seen,
+        met_voters=rollback_check.met_voters,
+        alarms=[part.alarms for part in (rollback_check, chunk_service, hold, role, links) if part is not None],
+        pending=full.gc.pending if full else PendingFree,
+        digests=full.catalog_digests if full else list,
+        coming=full.reservations.coming if full else int,
+        left_over=full.aborted_upload_bytes if full else int,
+        awaited=renewal.awaited if renewal else 0,
+        witnessed=witness_role.voters if witness_role else tuple,
+    )
+    heartbeat = Heartbeat(
+        context,
+        book=address_book,
+        names=facts.names,
+        report=status.report,
+        follows_log=lambda: replica is not None and replica.consensus.leader is not None,
+    )
+    peer_events = PeerEvents(
+        context=context,
+        local=local,
+        address_book=address_book,
+        records=PeerRecords(facts.node, local.state, address_book, facts.names),
+        pointers=pointers,
+        chunk_service=chunk_service,
+        heartbeat=heartbeat,
+        rollback_check=rollback_check,
+        replica=replica,
+        renewal=renewal,
+        witness_role=witness_role,
+    )
+    peer_api = PeerApi(
+        store=local.chunk_store,
+        members=members,
+        fence=chunk_service.fence,
+        consensus=full.consensus if full else None,
+        admission=full.admission if full else None,
+        damaged_here=chunk_service.damaged_here,
+        count=facts.moved,
+        windows=environment.windows,
+        spread_name=peer_events.broadcast_name,
+        pass_on=chunk_service.pass_on,
+    )
+    stack.push_async_callback(peer_api.close)
+
+    operators = await asyncio.to_thread(
+        Operators,
+        members=members,
+        facts=facts,
+        state=local.state,
+        clock=clock,
+        changes_rules=full.bucket_rules.changed_by if full else None,
+    )
+    dispatcher = Dispatcher(
+        applied=lambda: members.revision,
+        clock=clock,
+        instead=partial(_redirection, local, renewal),
+        named=facts.names.in_text,
+        check=operators.check,
+    )
+    for handler in (
+        links,
+        peer_api,
+        PointersApi(context, pointers, arrivals=hold is not None),
+        StatusApi(
+            status=status.status,
+            events=events,
+            transfers=transfers,
+            facts=facts,
+            operators=operators.listing,
+            missed=full.apply_listener.missed if full else None,
+        ),
+        NamesApi(
+            context,
+            identity=local.identity,
+            names=facts.names,
+            state=local.state,
+            config=facts.config,
+            boot=facts.boot,
+            spread=peer_events.broadcast_name,
+        ),
+        ExaminingApi(context, facts.names, full.returns.is_habit if full else lambda node: False, forwarded),
+        HoldApi(local.backend, data_dir, events),
+        *chunk_service.handlers,
+        *(full.handlers if full else ()),
+    ):
+        dispatcher.add(handler)
+
+    parts = NodeParts(
+        local=local,
+        context=context,
+        transfers=transfers,
+        announcer=AddressAnnouncer(context, local.identity, facts, address_book, forwarded),
+        pointers=pointers,
+        rollback_check=rollback_check,
+        chunk_service=chunk_service,
+        hold=hold,
+        status=status,
+        heartbeat=heartbeat,
+        peer_events=peer_events,
+        peer_api=peer_api,
+        dispatcher=dispatcher,
+        full=full,
+        renewal=renewal,
+        witness_role=witness_role,
+    )
+    later.set(parts)
+    return parts
+
+
+def _build_mesh(
+    local: LocalState, environment: Environment, rollback_check: RollbackCheck, parts: Forward[NodeParts]
+) -> Mesh:
+    return Mesh(
+        here=local.facts.node,
+        cluster=local.facts.cluster,
+        local_hello=lambda: parts.get().peer_events.hello(),
+        handler=lambda exchange: parts.get().dispatcher.handle(exchange),
+        notified=lambda link, message: parts.get().peer_events.notified(link, message),
+        clock=environment.clock,
+        random=environment.random,
+        connected=lambda node, address: parts.get().peer_events.connected(node, address),
+        lost=lambda node, reason: parts.get().peer_events.lost(node, reason),
+        addresses_heard=lambda node, record: parts.get().peer_events.records.hear_address(record),
+        judge=rollback_check.judge,
+        network=(environment.network or TlsNetwork)(local.identity),
+    )
+
+
+def _open_replica(
+    context: NodeContext, local: LocalState, environment: Environment, disk_full: Callable[[], object]
+) -> LogReplica | CatalogWanted | None:
+    """Open the log and the catalog. Returns None on a vault, and CatalogWanted if the catalog must be fetched first."""
+    if local.keyring is None:
+        return None
+    try:
+        return LogReplica(
+            context,
+            data_dir=local.data_dir.path,
+            start_counter=local.start_counter,
+            keyring=local.keyring,
+            disk_full=disk_full,
+            environment=environment,
+        )
+    except CatalogWanted as wanted:
+        return wanted
+
+
+async def _rescue_catalog(
+    local: LocalState, pointers: PointerBook, chunk_service: ChunkService, path: Path
+) -> SnapshotFacts:
+    """Write the newest catalog snapshot that can be read from the cluster's chunks to `path`."""
+    from dfs_core.server.recovery.restore import rescue_catalog  # only a damaged node needs it
+
+    assert local.keyring is not None, "only a full node has a catalog"
+    await asyncio.to_thread(path.unlink, missing_ok=True)
+    newest_first = sorted(pointers.pointers, key=lambda each: each.rank, reverse=True)
+    sheet, spare = RecoverySheet(local.facts.cluster, local.keyring.secrets), path.with_suffix(".sealed")
+    return (await rescue_catalog(sheet, newest_first, chunk_service.chunks, spare, path)).facts
+
+
+def _redirection(local: LocalState, renewal: CatalogRenewal | None) -> str:
+    """Explain why this node cannot answer requests about files, and name nodes that can. Empty if it can."""
+    reasons = renewal.alarms() if renewal is not None else []
+    text = "; ".join(filter(None, [*reasons, ask_elsewhere(local.facts, local.members, bool(reasons))]))
+    return local.facts.names.in_text(text)

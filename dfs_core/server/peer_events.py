@@ -1,0 +1,120 @@
+"""The callbacks of a node's mesh: passes connections, disconnections and one-way messages on to the node's parts.
+
+Requests, which have a response, go through `api/dispatch.py` instead.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import msgspec
+
+from dfs_core import __version__
+from dfs_core.encoding.admin_messages import ShareHealth
+from dfs_core.encoding.control_messages import PeerConnected, PeerLost
+from dfs_core.encoding.peer_messages import MembersKnown, PassEntries, ReportNode, ShareAddresses, ShareRecovery
+from dfs_core.model.ids import NodeId
+from dfs_core.model.raft_types import RaftMessage
+from dfs_core.replication.log.consensus import Consensus
+from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.witness import Witness
+from dfs_core.replication.snapshot_pointers import PointerBook
+from dfs_core.server.db_repair import CatalogRenewal
+from dfs_core.server.local_state import LocalState
+from dfs_core.server.log_replica import LogReplica
+from dfs_core.server.maintenance.chunk_service import ChunkService
+from dfs_core.server.members.addresses import AddressBook
+from dfs_core.server.members.heartbeat import Heartbeat, PeerRecords
+from dfs_core.server.members.rollback_check import RollbackCheck
+from dfs_core.server.witness_role import WitnessRole
+from dfs_core.transport.hello import HelloFacts
+from dfs_core.transport.link import Link
+
+
+@dataclass(frozen=True, kw_only=True)
+class PeerEvents:
+    """Handles the events of the mesh. All methods run in the event loop and must not block."""
+
+    context: NodeContext
+    local: LocalState
+    address_book: AddressBook
+    records: PeerRecords
+    pointers: PointerBook
+    chunk_service: ChunkService
+    heartbeat: Heartbeat
+    rollback_check: RollbackCheck
+    # Exactly one of these three is set.
+    replica: LogReplica | None
+    renewal: CatalogRenewal | None
+    witness_role: WitnessRole | None
+
+    def hello(self) -> HelloFacts:
+        """Return what this node says about itself when a connection is opened."""
+        log = self.replica.log if self.replica else self.witness_role.log if self.witness_role else self.renewal
+        return HelloFacts(
+            boot=self.local.facts.boot,
+            boot_nonce=self.local.nonce,
+            read_to=self.context.members.revision,
+            version=__version__,
+            address_record=self.address_book.own,
+            **self.rollback_check.own_log(log),
+        )
+
+    def members_changed(self, known: MembersKnown) -> None:
+        """Make the mesh connect to the members of a new member list, and save the list."""
+        for record in known.members:
+            node = NodeId(record.node)
+            if record.addresses and not self.address_book.addresses(node):
+                self.context.peers.set_addresses(node, record.addresses)
+        self.context.peers.set_members(self.context.members.layout.members)
+        self.records.keep_members(known)
+
+    def connected(self, node: NodeId, address: str) -> None:
+        self.context.events.publish(PeerConnected(str(node), address))
+        self.context.events.record("info", f"connected to {node.short} at {address}")
+        self.heartbeat.greet(node)
+        self.chunk_service.owed.returned(node)
+
+    def lost(self, node: NodeId, reason: str) -> None:
+        self.context.events.publish(PeerLost(str(node), reason))
+        self.context.events.record("warning", f"lost the link to {node.short}: {reason}")
+
+    def notified(self, link: Link, message: msgspec.Struct) -> None:
+        """Handle a one-way message of a peer."""
+        if link.peer is None:
+            return
+        if isinstance(message, RaftMessage):
+            if (raft := self._raft()) is not None and self._may_send_raft_messages(link.peer):
+                raft.receive(link.peer, message)
+        elif isinstance(message, PassEntries):
+            raft = self._raft()
+            if raft is not None and self.context.members.layout.has_role(NodeId(message.leader), "full"):
+                raft.receive_passed(message)
+        elif isinstance(message, ReportNode):
+            self.local.facts.reports[link.peer] = message.report
+        elif isinstance(message, ShareRecovery):
+            self.pointers.receive(message, own_catalog=self.replica is not None)
+        elif isinstance(message, ShareHealth):
+            self.chunk_service.board.receive(message.report)
+        elif isinstance(message, ShareAddresses):
+            for record in message.records:
+                self.records.hear_address(record)
+            self.records.hear_names(message.names)
+
+    def broadcast_name(self, record: bytes) -> None:
+        """Save the signed name of a new member, or a new name of this node, and send it to all peers."""
+        self.records.hear_names([record])
+        for node in self.context.peers.alive():
+            self.context.peers.notify(node, ShareAddresses([], [record]))
+
+    def _raft(self) -> Consensus | Witness | None:
+        if self.replica is not None:
+            return self.replica.consensus
+        return self.witness_role.witness if self.witness_role is not None else None
+
+    def _may_send_raft_messages(self, node: NodeId) -> bool:
+        layout = self.context.members.layout
+        if layout.has_role(node, "full") or node in layout.witnesses:
+            return True
+        # A vault that is no longer a witness keeps voting until another node can take its place.
+        return self.replica is not None and node.digest in self.replica.consensus.configuration.voters

@@ -1,0 +1,85 @@
+"""A vault's role as a witness: opens its Raft log when the cluster asks it to vote.
+
+Any vault may become a witness while it runs. If its log cannot be opened, the vault keeps storing chunks, never votes,
+and raises an alarm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, suppress
+
+from dfs_core.errors import StoreError, StoreFull
+from dfs_core.model.ids import NodeId
+from dfs_core.replication.log.context import NodeContext
+from dfs_core.replication.log.witness import UnusableLog, Witness, does_not_vote, has_voted
+from dfs_core.server.environment import Environment
+from dfs_core.server.local_state import LocalState
+from dfs_core.server.members.rollback_check import OwnLog
+
+POLL_INTERVAL_S = 1.0
+
+
+class WitnessRole:
+    """Owns the `Witness` of a vault. `witness` is None as long as the vault does not vote."""
+
+    def __init__(
+        self, context: NodeContext, local: LocalState, environment: Environment, stack: AsyncExitStack
+    ) -> None:
+        self._context, self._local, self._environment, self._stack = context, local, environment, stack
+        self.witness: Witness | None = None
+        self._unusable: UnusableLog | None = None
+        self._problem = ""
+
+    async def start(self) -> None:
+        """Open the log now if this vault has ever voted, because peers compare its term when it connects."""
+        if await asyncio.to_thread(has_voted, self._local.data_dir.path, self._local.state):
+            await self._open()
+        else:
+            await asyncio.to_thread(self._local.start_counter.begin)
+
+    async def run(self) -> None:
+        """Wait until the layout names this vault as a witness, then vote until cancelled."""
+        while self.log is None:
+            await self._context.clock.sleep(POLL_INTERVAL_S)
+            if self._is_wanted():
+                with suppress(StoreFull):
+                    await self._open()
+        if self.witness is not None:
+            await self.witness.run()
+
+    @property
+    def log(self) -> OwnLog | None:
+        """The log that this vault describes in HELLO, or None if it has never voted."""
+        return self.witness.log if self.witness is not None else self._unusable
+
+    def voters(self) -> tuple[NodeId, ...]:
+        """Return the voters as this vault's log has them. A vault that does not vote knows none."""
+        return tuple(self.witness.voters) if self.witness is not None else ()
+
+    def alarms(self) -> list[str]:
+        if self.witness is not None:
+            return self.witness.alarm()
+        return [self._problem] if self._problem and self._is_wanted() else []
+
+    def _is_wanted(self) -> bool:
+        return self._context.node in self._context.members.layout.witnesses
+
+    async def _open(self) -> None:
+        """Raises StoreFull if the disk has no space now. Any other failure ends this vault's voting."""
+        try:
+            self.witness = await asyncio.to_thread(
+                Witness,
+                self._context,
+                self._local.data_dir.path,
+                self._local.state,
+                self._local.start_counter,
+                random=self._environment.random,
+                settings=self._environment.raft,
+            )
+        except StoreFull:
+            raise
+        except StoreError as error:
+            self._problem, self._unusable = does_not_vote(self._context.node, error), UnusableLog()
+        else:
+            self._stack.push_async_callback(asyncio.to_thread, self.witness.log.close)
