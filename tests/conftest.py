@@ -136,8 +136,9 @@ def pytest_runtest_teardown() -> Iterator[None]:
         return (yield)
     finally:
         sys.setrecursionlimit(limit)
-        # A closed uvloop keeps its handler, and a forked process that inherits it would survive the signal.
+        # A closed uvloop keeps its handlers: a later test, or a forked process, would not notice these signals.
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.hookimpl(tryfirst=True)

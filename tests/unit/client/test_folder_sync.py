@@ -107,11 +107,14 @@ async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, 
     tracemalloc.start()
     try:
         steps = await planner.steps()
-        each_bytes = tracemalloc.get_traced_memory()[0] / len(steps)
+        count, with_plan = len(steps), tracemalloc.get_traced_memory()[0]
+        # Count only what the plan keeps alive. Late imports and caches depend on which tests ran before.
+        del steps, planner
+        plan_bytes = with_plan - tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
-    assert len(steps) == 2000
-    assert each_bytes < 600, "a million files need this many megabytes"
+    assert count == 2000
+    assert 100 < plan_bytes / count < 600, "a million files need this many megabytes"
 
 
 async def test_the_folder_follows_the_store(world, folder):
