@@ -1,4 +1,7 @@
-"""ACLs: everyone may read, or also write, or neither. Clients say so by a name or by grants, which mean the same."""
+"""The S3 ACLs that the gateway supports: private, public-read and public-read-write.
+
+A client can specify an ACL by its canned name or as the equivalent list of grants.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ PUBLIC_READ, PUBLIC_WRITE = "public-read", "public-read-write"
 ACLS = ("private", PUBLIC_READ, PUBLIC_WRITE)
 HARMLESS = (*ACLS, "bucket-owner-full-control", "bucket-owner-read")  # buckets and objects have the same owner
 EVERYONE = "http://acs.amazonaws.com/groups/global/AllUsers"
-GRANTS = {  # header: what it grants
+GRANTS = {  # header -> the permission that it grants
     "x-amz-grant-full-control": "FULL_CONTROL",
     "x-amz-grant-read": "READ",
     "x-amz-grant-read-acp": "READ_ACP",
@@ -22,7 +25,7 @@ _GRANTEE = re.compile(r'\s*(?:id|uri)\s*=\s*"?([^",]*)"?\s*', re.IGNORECASE)
 
 
 def acl_of(grants: Iterable[tuple[str, str]]) -> str:
-    """The name of the ACL with these grants, each of a grantee and a permission. Empty: there is no such ACL here."""
+    """Return the canned ACL that equals these (grantee, permission) pairs, or "" if no supported ACL does."""
     found = frozenset(grants) - {_OWNER}
     return {frozenset(): "private", frozenset((_READS,)): PUBLIC_READ, frozenset((_READS, _WRITES)): PUBLIC_WRITE}.get(
         found, ""
@@ -30,15 +33,18 @@ def acl_of(grants: Iterable[tuple[str, str]]) -> str:
 
 
 def with_acl(headers: Mapping[str, str]) -> Mapping[str, str]:
-    """The headers with the name of an ACL in the place of grants. Unchanged if there is no such ACL here."""
+    """Return `headers` with the x-amz-grant-* headers replaced by the equivalent canned ACL in x-amz-acl.
+
+    Returns `headers` unchanged if x-amz-acl is already set, or if no supported ACL equals the grants.
+    """
     given = headers.keys() & GRANTS.keys()
     if not given or "x-amz-acl" in headers:
         return headers
     grants = set()
     for name in given:
         for text in headers[name].split(","):
-            who = _GRANTEE.fullmatch(text)
-            grants.add((who[1] if who else text, GRANTS[name]))
+            grantee = _GRANTEE.fullmatch(text)
+            grants.add((grantee[1] if grantee else text, GRANTS[name]))
     acl = acl_of(grants)
     others = {name: text for name, text in headers.items() if name not in given}
     return {**others, "x-amz-acl": acl} if acl else headers

@@ -1,4 +1,4 @@
-"""The body of a request: taken out of its aws-chunked wrapping, and checked against every digest that came with it."""
+"""Read a request body: decode the aws-chunked encoding, and verify every digest that the client sent."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.signing import ALGORITHM, UNSIGNED, Claim, sign, signing_key
 
 SILENCE_MAX_S = 60.0
-_STEP_BYTES = 64 * 1024  # must arrive within SILENCE_MAX_S
-_BLOCK_BYTES = 512 * 1024  # handled at once: each block costs a thread's time and a message to the node
+_STEP_BYTES = 64 * 1024  # must arrive within STALL_TIMEOUT_S
+_BLOCK_BYTES = 512 * 1024  # large, because each block costs a thread handoff and a message to the node
 _LINE_BYTES_MAX = 4096
 _TRAILERS_MAX = 16
 _SIZE_LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;chunk-signature=([0-9a-f]{64}))?")
@@ -27,16 +27,16 @@ _STREAMING = {  # value of x-amz-content-sha256: (signed, with trailers)
 
 
 class Content(Protocol):
-    """The bytes as they arrive; empty at the end."""
+    """A source of raw body bytes. `readany` returns the bytes that have arrived, or b"" at the end."""
 
     async def readany(self) -> bytes: ...
 
 
 class Body:
-    """Iterate it for the decoded bytes. The iteration ends normally only if all digests are right.
+    """A request body that yields its decoded bytes when iterated. Iteration raises S3Error if a digest is wrong.
 
-    Afterwards `digests` has them, by name. `checksum` is the algorithm that the client chose, or empty. `size` is -1
-    if the client did not say it.
+    After the iteration, `digests` holds the computed digests by algorithm name. `checksum` is the checksum algorithm
+    that the client chose, or "". `size` is -1 until the body has been read if the client declared no length.
     """
 
     def __init__(
@@ -45,33 +45,35 @@ class Body:
         self._content = content
         self._buffer = bytearray()
         self._ended = False
-        self._expected: set[tuple[str, str]] = set()  # algorithm and value; MD5 has two headers
+        self._expected: set[tuple[str, str]] = set()  # (algorithm, value); two different headers can carry an MD5
         self.digests: dict[str, bytes] = {}
         payload = headers.get("x-amz-content-sha256", UNSIGNED)
-        self._signer: _ChunkSigner | None = None
-        self._wrapped = payload in _STREAMING
+        self._verifier: _ChunkVerifier | None = None
+        self._aws_chunked = payload in _STREAMING
         self._trailers: set[str] = set()
-        if self._wrapped:
+        if self._aws_chunked:
             signed, trailers = _STREAMING[payload]
             if signed:
                 if claim is None:
                     raise S3Error("AccessDenied", "An anonymous body cannot have signed chunks")
-                self._signer = _ChunkSigner(claim, secret)
+                self._verifier = _ChunkVerifier(claim, secret)
             if trailers:
                 self._trailers = {name.strip().lower() for name in headers.get("x-amz-trailer", "").split(",")} - {""}
         elif payload != UNSIGNED:
             if not re.fullmatch(r"[0-9a-f]{64}", payload):
-                raise S3Error("InvalidArgument", "x-amz-content-sha256 must be a SHA-256 or say how the body is signed")
+                raise S3Error(
+                    "InvalidArgument", "x-amz-content-sha256 must be a SHA-256 or name a payload signing mode"
+                )
             self._sha256 = payload
-        self.size = self._said_size(headers)
+        self.size = self._declared_size(headers)
         self.checksum = self._read_checksums(headers)
-        self._hashers = {name: checksums.hasher(name) for name in self._wanted(payload)}
+        self._hashers = {name: checksums.hasher(name) for name in self._needed_algorithms(payload)}
 
-    def _said_size(self, headers: Mapping[str, str]) -> int:
-        text = headers.get("x-amz-decoded-content-length" if self._wrapped else "content-length", "")
+    def _declared_size(self, headers: Mapping[str, str]) -> int:
+        text = headers.get("x-amz-decoded-content-length" if self._aws_chunked else "content-length", "")
         if not text and "transfer-encoding" in headers:
             return -1
-        if not re.fullmatch(r"[0-9]{0,18}", text) or (self._wrapped and not text):
+        if not re.fullmatch(r"[0-9]{0,18}", text) or (self._aws_chunked and not text):
             raise S3Error("MissingContentLength", "You must provide the length of the content")
         return int(text or 0)
 
@@ -88,34 +90,34 @@ class Body:
             checksums.decoded(text, name)
         return (given + trailing + [""])[0]
 
-    def _wanted(self, payload: str) -> set[str]:
+    def _needed_algorithms(self, payload: str) -> set[str]:
         wanted = {name for name, _ in self._expected}
         if self.checksum:
             wanted.add(self.checksum)
-        if not self._wrapped and payload != UNSIGNED:
+        if not self._aws_chunked and payload != UNSIGNED:
             wanted.add("sha256")
         return wanted
 
     def also(self, name: str) -> None:
-        """Compute this digest, too. To be called before the first byte is read."""
+        """Also compute the digest with the algorithm `name`. Call this before the first byte is read."""
         if name not in self._hashers:
             self._hashers[name] = checksums.hasher(name)
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         size = 0
-        async for block in self._chunks() if self._wrapped else self._plain():
+        async for block in self._chunks() if self._aws_chunked else self._plain():
             size += len(block)
             if 0 <= self.size < size:
                 break
             if len(block) < _STEP_BYTES:
                 self._hash(block)
                 yield block
-            else:  # while the block goes on its way
+            else:  # hash in a thread while the caller sends the block
                 hashing = asyncio.get_running_loop().run_in_executor(None, self._hash, block)
                 yield block
                 await hashing
         if size != self.size and self.size >= 0:
-            raise S3Error("IncompleteBody", "The body does not have the number of bytes that the request says")
+            raise S3Error("IncompleteBody", "The length of the body differs from the declared length")
         self.size = size
         self.digests = {name: hasher.digest() for name, hasher in self._hashers.items()}
         self._check()
@@ -128,28 +130,30 @@ class Body:
         for name, text in self._expected:
             if self.digests[name] != checksums.decoded(text, name):
                 raise S3Error("BadDigest", f"The {name.upper()} you specified did not match what was received")
-        if not self._wrapped and hasattr(self, "_sha256") and self.digests["sha256"].hex() != self._sha256:
+        if not self._aws_chunked and hasattr(self, "_sha256") and self.digests["sha256"].hex() != self._sha256:
             raise S3Error("XAmzContentSHA256Mismatch", "The provided 'x-amz-content-sha256' does not match the body")
 
     async def whole(self, size_max: int) -> bytes:
-        """All bytes, for requests that have a document. S3Error: they are too many."""
+        """Read the whole body into memory. Raises S3Error if it is larger than `size_max` bytes or fails
+        verification.
+        """
         data = bytearray()
         async for block in self:
             data += block
             if len(data) > size_max:
-                raise S3Error("EntityTooLarge", f"The body of this request may have {size_max} bytes")
+                raise S3Error("EntityTooLarge", f"The body of this request must not exceed {size_max} bytes")
         return bytes(data)
 
-    # -- the bytes as they came
+    # -- raw bytes
 
     async def _plain(self) -> AsyncIterator[bytes]:
-        while block := await self._arrived():
+        while block := await self._read_block():
             yield block
 
-    async def _arrived(self) -> bytes:
-        """The next _BLOCK_BYTES or slightly more; fewer only at the end.
+    async def _read_block(self) -> bytes:
+        """Read at least _BLOCK_BYTES of raw body, or the rest if the body ends before that.
 
-        A client that sends fewer than _STEP_BYTES in SILENCE_MAX_S is given up.
+        Raises S3Error (RequestTimeout) if the client sends fewer than _STEP_BYTES within STALL_TIMEOUT_S.
         """
         blocks: list[bytes] = []
         size = 0
@@ -171,30 +175,30 @@ class Body:
     async def _chunks(self) -> AsyncIterator[bytes]:
         while True:
             found = _SIZE_LINE.fullmatch(await self._line())
-            if found is None or (self._signer is not None and found[2] is None):
-                raise S3Error("IncompleteBody", "The body is not aws-chunked as the request says")
+            if found is None or (self._verifier is not None and found[2] is None):
+                raise S3Error("IncompleteBody", "The body is declared as aws-chunked but has an invalid chunk header")
             left = int(found[1], 16)
             hasher = hashlib.sha256()
             last = not left
             while left:
                 block = await self._take(left)
                 left -= len(block)
-                if self._signer is not None:
+                if self._verifier is not None:
                     hasher.update(block)
                 yield block
-            if self._signer is not None:
-                self._signer.check(
+            if self._verifier is not None:
+                self._verifier.check(
                     "PAYLOAD", f"{hashlib.sha256().hexdigest()}\n{hasher.hexdigest()}", found[2].decode()
                 )
             if last:
                 await self._read_trailers()
                 return
             if await self._line():
-                raise S3Error("IncompleteBody", "A chunk of the body is longer than it says")
+                raise S3Error("IncompleteBody", "A chunk of the body is longer than its declared size")
 
     async def _take(self, size_max: int) -> bytes:
         if not self._buffer:
-            block = await self._arrived()
+            block = await self._read_block()
             if not block:
                 raise S3Error("IncompleteBody", "The body ended too early")
             if len(block) <= size_max:
@@ -206,21 +210,24 @@ class Body:
 
     async def _line(self) -> bytes:
         while (end := self._buffer.find(b"\n")) < 0:
-            block = b"" if len(self._buffer) > _LINE_BYTES_MAX else await self._arrived()
+            block = b"" if len(self._buffer) > _LINE_BYTES_MAX else await self._read_block()
             if not block:
-                raise S3Error("IncompleteBody", "The body ended within a line, or has one that is too long")
+                raise S3Error("IncompleteBody", "A line of the aws-chunked body is truncated or too long")
             self._buffer += block
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 1]
         return line.removesuffix(b"\r")
 
     async def _read_trailers(self) -> None:
-        """What follows the last chunk. Some clients leave out the empty line at the very end."""
+        """Read the trailing headers after the last chunk, verify their signature, and record the checksum in them.
+
+        Some clients omit the final empty line.
+        """
         found: dict[str, str] = {}
         signature = ""
         for _ in range(_TRAILERS_MAX):
             if not self._buffer:
-                self._buffer += await self._arrived()
+                self._buffer += await self._read_block()
             line = await self._line() if self._buffer else b""
             if not line:
                 break
@@ -229,18 +236,21 @@ class Body:
                 signature = value.strip()
             else:
                 found[name.strip().lower()] = value.strip()
-        if self._signer is not None and self._trailers:
+        if self._verifier is not None and self._trailers:
             signed = "".join(f"{name}:{value}\n" for name, value in found.items())
-            self._signer.check("TRAILER", hashlib.sha256(signed.encode("latin-1")).hexdigest(), signature)
+            self._verifier.check("TRAILER", hashlib.sha256(signed.encode("latin-1")).hexdigest(), signature)
         for header in self._trailers & checksums.HEADERS.keys():
             if header not in found:
-                raise S3Error("InvalidRequest", f"The trailer {header} did not come")
+                raise S3Error("InvalidRequest", f"The declared trailer {header} is missing")
             checksums.decoded(found[header], checksums.HEADERS[header])
             self._expected.add((checksums.HEADERS[header], found[header]))
 
 
-class _ChunkSigner:
-    """Each chunk's signature covers the one before it, and the first that of the request."""
+class _ChunkVerifier:
+    """Verifies the chunk signatures of an aws-chunked body.
+
+    The signatures form a chain: each covers the previous one, and the first covers the signature of the request.
+    """
 
     def __init__(self, claim: Claim, secret: str) -> None:
         self._claim, self._key = claim, signing_key(secret, claim.scope)

@@ -1,6 +1,7 @@
-"""Settings of a bucket that are the same for all buckets here: the answers to questions for them, and what can be set.
+"""Stubs for bucket settings that are fixed in dfs, such as logging and transfer acceleration.
 
-Terraform and Ansible ask for all settings of a bucket, and set some of them to what they are anyway.
+Terraform and Ansible read every setting of a bucket, and write some of them back with their default values. So a GET
+returns the fixed value, and a PUT succeeds if it would change nothing.
 """
 
 from __future__ import annotations
@@ -17,7 +18,11 @@ from dfs_core.gateway.s3_xml import Value
 
 
 class Setting(NamedTuple):
-    """`name`: of its document. `value`: what is in it. `accepted`: elements that change nothing."""
+    """A fixed bucket setting.
+
+    `name` is the root element of its XML document, and `value` is the content that a GET returns. `accepted` holds the
+    (element, text) pairs that a PUT may contain, because they change nothing.
+    """
 
     name: str
     value: Mapping[str, Value] = {}
@@ -32,7 +37,7 @@ _SETTINGS = {
         "RequestPaymentConfiguration", {"Payer": "BucketOwner"}, frozenset((("Payer", "BucketOwner"),))
     ),
 }
-_LISTS = {  # configurations with an id each: the name of the document that lists them. There are none.
+_LISTS = {  # subresource -> root element of the response that lists its configurations, which is always empty
     "analytics": "ListBucketAnalyticsConfigurationResult",
     "intelligent-tiering": "ListBucketIntelligentTieringConfigurationsOutput",
     "inventory": "ListInventoryConfigurationsResult",
@@ -41,34 +46,36 @@ _LISTS = {  # configurations with an id each: the name of the document that list
 
 
 class BucketStubs:
+    """Handles the S3 operations on bucket settings that are fixed in dfs."""
+
     def __init__(self, buckets: Buckets) -> None:
         self._buckets = buckets
 
     def operations(self) -> dict[tuple[str, str], Operation]:
-        """By method and subresource."""
+        """Return the stub handlers, keyed by (HTTP method, subresource)."""
         return {
-            **{("GET", what): partial(self._get, what=what) for what in _SETTINGS},
-            **{("PUT", what): partial(self._put, what=what) for what in _SETTINGS},
-            **{("GET", what): partial(self._list, what=what) for what in _LISTS},
-            **{("DELETE", what): self._delete for what in (*_LISTS, *ABSENT)},
+            **{("GET", subresource): partial(self._get, subresource=subresource) for subresource in _SETTINGS},
+            **{("PUT", subresource): partial(self._put, subresource=subresource) for subresource in _SETTINGS},
+            **{("GET", subresource): partial(self._list, subresource=subresource) for subresource in _LISTS},
+            **{("DELETE", subresource): self._delete for subresource in (*_LISTS, *ABSENT)},
         }
 
-    async def _get(self, request: S3Request, what: str) -> S3Response:
+    async def _get(self, request: S3Request, subresource: str) -> S3Response:
         await self._buckets.get(request.bucket)
-        return S3Response.document(_SETTINGS[what].name, dict(_SETTINGS[what].value))
+        return S3Response.document(_SETTINGS[subresource].name, dict(_SETTINGS[subresource].value))
 
-    async def _put(self, request: S3Request, what: str) -> S3Response:
-        document = await request.document(_SETTINGS[what].name)
+    async def _put(self, request: S3Request, subresource: str) -> S3Response:
+        document = await request.document(_SETTINGS[subresource].name)
         await self._buckets.get(request.bucket)
-        if others := {(each.name, each.text) for each in document.inner} - _SETTINGS[what].accepted:
-            raise not_offered(f"{_SETTINGS[what].name} with {', '.join(sorted(name for name, _ in others))}")
+        if others := {(each.name, each.text) for each in document.inner} - _SETTINGS[subresource].accepted:
+            raise not_offered(f"{_SETTINGS[subresource].name} with {', '.join(sorted(name for name, _ in others))}")
         return S3Response()
 
-    async def _list(self, request: S3Request, what: str) -> S3Response:
+    async def _list(self, request: S3Request, subresource: str) -> S3Response:
         await self._buckets.get(request.bucket)
         if "id" in request.query:
             raise S3Error("NoSuchConfiguration", "The specified configuration does not exist.")
-        return S3Response.document(_LISTS[what], {"IsTruncated": False})
+        return S3Response.document(_LISTS[subresource], {"IsTruncated": False})
 
     async def _delete(self, request: S3Request) -> S3Response:
         await self._buckets.get(request.bucket)

@@ -1,7 +1,7 @@
-"""Buckets: the folders at the top of the store, and their versioning in S3.
+"""S3 buckets, which are the top-level folders of the cluster, with their versioning state and configuration.
 
-The store keeps versions of every key; S3 shows them once versioning is enabled (`model/s3_versioning.py`). The entry of
-the bucket's folder says whether it is.
+dfs keeps versions of every key, but S3 exposes them only once versioning is enabled (`model/s3_versioning.py`). The
+versioning state and the configuration documents are attributes of the bucket's folder entry.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ from dfs_core.model.s3_versioning import CREATED, DOCUMENT, SPANS, STATUS, has_i
 OWNER: dict[str, Value] = {"ID": "dfs", "DisplayName": "dfs"}
 NULL = "null"
 KNOWN_FOR_S = 1.0
-_KNOWN_MAX = 1000
-DOCUMENT_BYTES_MAX = 6 * 1024  # all attributes of a version have at most 16 KiB
+_CACHED_MAX = 1000
+DOCUMENT_BYTES_MAX = 6 * 1024  # the attributes of a version are limited to 16 KiB in total
 _FOLDER_MODE = 0o755
 _ENFORCED = "BucketOwnerEnforced"
-_OWNERSHIPS = (_ENFORCED, "BucketOwnerPreferred", "ObjectWriter")  # the last two are the same, with one owner
-_MISSING = {  # what a bucket does not have: the answer to a question for it
+_OWNERSHIPS = (_ENFORCED, "BucketOwnerPreferred", "ObjectWriter")  # with a single owner, the last two are equal
+_NOT_FOUND_CODES = {  # subresource -> error code if the bucket has no such configuration
     "cors": "NoSuchCORSConfiguration",
     "lifecycle": "NoSuchLifecycleConfiguration",
     "object-lock": "ObjectLockConfigurationNotFoundError",
@@ -47,36 +47,43 @@ _MISSING = {  # what a bucket does not have: the answer to a question for it
 
 
 class Bucket(NamedTuple):
-    """`spans`: the numbers between which versions got an id of their own.
+    """The state of an S3 bucket, as read from its folder entry.
 
-    `log_began_ms`: the date at log time 0, in milliseconds since 1970, by the clock that set the documents. This clock
-    was right, since the endpoint refuses requests that are signed at another time. 0: unknown.
+    `spans` are the ranges of version numbers during which versioning was enabled; only versions in them have an S3
+    version id. `documents` holds the configuration documents by subresource, such as "cors".
+
+    `log_began_ms` is the wall-clock time at log time 0, in milliseconds since 1970, or 0 if unknown. It is derived from
+    the clock that wrote the configuration. That clock can be trusted, because the gateway rejects requests whose
+    signing time differs from it.
     """
 
     name: str
     created_ms: int
     status: str = ""  # "", "Enabled" or "Suspended"
     spans: tuple[tuple[int, int], ...] = ()
-    entry: int = 0  # the version of its folder's entry
+    entry: int = 0  # version number of the bucket's folder entry
     documents: Mapping[str, str] = {}
     log_began_ms: int = 0
 
     @property
     def defaults(self) -> dict[str, str]:
-        """Attributes that new objects get unless the client names others."""
+        """The attributes that a new object gets unless the client overrides them."""
         return {"x-amz-server-side-encryption": "AES256"} if "encryption" in self.documents else {}
 
     @property
     def without_acls(self) -> bool:
-        """Whether its object ownership says that ACLs can neither be set nor count."""
+        """Whether Object Ownership is BucketOwnerEnforced, which means that ACLs are ignored and cannot be set."""
         return _ENFORCED in self.documents.get("ownershipControls", "")
 
-    def blocks(self, what: str) -> bool:
-        """Whether the bucket's public access block says so, such as `BlockPublicAcls`, or its object ownership does."""
-        if what == "IgnorePublicAcls" and self.without_acls:
+    def blocks(self, setting: str) -> bool:
+        """Return whether a setting of the bucket's public access block, such as `BlockPublicAcls`, is on.
+
+        `IgnorePublicAcls` also counts as on if Object Ownership disables ACLs.
+        """
+        if setting == "IgnorePublicAcls" and self.without_acls:
             return True
         text = self.documents.get("publicAccessBlock", "")
-        return bool(text) and read(text.encode(), "PublicAccessBlockConfiguration").get(what).lower() == "true"
+        return bool(text) and read(text.encode(), "PublicAccessBlockConfiguration").get(setting).lower() == "true"
 
     def has_id(self, version: int) -> bool:
         return has_id(self.spans, version)
@@ -85,11 +92,11 @@ class Bucket(NamedTuple):
         return str(version) if self.has_id(version) else NULL
 
     def id_header(self, version: int) -> dict[str, str]:
-        """The header for a version that is read. A bucket that never had versioning sends none."""
+        """Return the x-amz-version-id header for a version that is read, or {} if versioning was never enabled."""
         return {"x-amz-version-id": self.id_of(version)} if self.status else {}
 
     def new_id_header(self, version: int) -> dict[str, str]:
-        """The header for a version that was made."""
+        """Return the x-amz-version-id header for a version that was just written, or {} if it is a null version."""
         return {"x-amz-version-id": str(version)} if self.has_id(version) else {}
 
 
@@ -104,44 +111,47 @@ def _read_bucket(name: str, entry: KeyEntry) -> Bucket:
 
 
 class Buckets:
-    """All buckets of the store."""
+    """Handles the S3 operations on buckets and their configuration, and briefly caches the state of each bucket."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._known: dict[str, tuple[float, Bucket]] = {}
-        self._asking: dict[str, asyncio.Task[Bucket | None]] = {}
+        self._cache: dict[str, tuple[float, Bucket]] = {}
+        self._lookups: dict[str, asyncio.Task[Bucket | None]] = {}
 
     async def get(self, name: str, *, anew: bool = False) -> Bucket:
-        """One bucket, as it was within the last second, or as it is now. S3Error: there is none."""
-        at, bucket = self._known.get(name, (-KNOWN_FOR_S, None))
+        """Return the bucket `name`, from a cache that is up to one second old unless `refresh` is set.
+
+        Raises S3Error (NoSuchBucket) if it does not exist.
+        """
+        at, bucket = self._cache.get(name, (-KNOWN_FOR_S, None))
         if bucket is not None and time.monotonic() - at < KNOWN_FOR_S and not anew:
             return bucket
-        if anew or name not in self._asking:  # requests that come meanwhile share the question
-            self._asking[name] = asyncio.ensure_future(self._ask(name))
-        found = await asyncio.shield(self._asking[name])
+        if anew or name not in self._lookups:  # concurrent requests share one lookup
+            self._lookups[name] = asyncio.ensure_future(self._load_and_cache(name))
+        found = await asyncio.shield(self._lookups[name])
         if found is None:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
         return found
 
-    async def _ask(self, name: str) -> Bucket | None:
+    async def _load_and_cache(self, name: str) -> Bucket | None:
         began, found = time.monotonic(), None
         try:
-            found = await from_any_node(lambda: self._look(name))
+            found = await from_any_node(lambda: self._load(name))
         finally:
-            if self._asking.get(name) is asyncio.current_task():  # otherwise the bucket was changed since
-                del self._asking[name]
-                if len(self._known) >= _KNOWN_MAX:
-                    self._known.clear()
+            if self._lookups.get(name) is asyncio.current_task():  # otherwise the result may be out of date
+                del self._lookups[name]
+                if len(self._cache) >= _CACHED_MAX:
+                    self._cache.clear()
                 if found is not None:
-                    self._known[name] = (began, found)
+                    self._cache[name] = (began, found)
         return found
 
-    def _forget(self, name: str) -> None:
-        """The bucket was changed."""
-        self._known.pop(name, None)
-        self._asking.pop(name, None)
+    def _invalidate(self, name: str) -> None:
+        """Drop the cached state and any pending lookup of a bucket that has changed."""
+        self._cache.pop(name, None)
+        self._lookups.pop(name, None)
 
-    async def _look(self, name: str) -> Bucket | None:
+    async def _load(self, name: str) -> Bucket | None:
         if not can_be_bucket(name):
             return None
         try:
@@ -149,7 +159,7 @@ class Buckets:
         except KeyNotFound:
             page = await page_of(self._client, f"{name}/", limit=1)
             return Bucket(name, page.entries[0].stored_ms) if page.entries else None
-        if CREATED not in entry.attributes:  # the shell has changed the folder's permissions since
+        if CREATED not in entry.attributes:  # a dfs command has since rewritten the entry to change the folder's mode
             for older in (await self._client.page_history(entry.key, entry.version, hashes=True)).entries:
                 if older.removed:
                     break
@@ -158,20 +168,20 @@ class Buckets:
         return _read_bucket(name, entry)
 
     async def list_all(self, request: S3Request) -> S3Response:
-        """GET /"""
-        prefix, most = request.query.get("prefix", ""), request.number("max-buckets", 1000, 1000)
-        if "/" in prefix:  # folders in a bucket are none
+        """Handle ListBuckets (GET /)."""
+        prefix, limit = request.query.get("prefix", ""), request.number("max-buckets", 1000, 1000)
+        if "/" in prefix:  # only top-level folders are buckets
             return S3Response.document("ListAllMyBucketsResult", {"Owner": OWNER, "Buckets": "", "Prefix": prefix})
         after = request.query.get("continuation-token", "")
         names: list[str] = []
-        while len(names) <= most:
-            page = await page_of(self._client, prefix, "/", after=after, limit=most + 1)
+        while len(names) <= limit:
+            page = await page_of(self._client, prefix, "/", after=after, limit=limit + 1)
             names += [folder[:-1] for folder in page.folders if request.access.bucket in ("", folder[:-1])]
             after = page.after
             if not after:
                 break
-        more, names = len(names) > most, names[:most]
-        found = [bucket for bucket in await asyncio.gather(*map(self._look, names)) if bucket is not None]
+        more, names = len(names) > limit, names[:limit]
+        found = [bucket for bucket in await asyncio.gather(*map(self._load, names)) if bucket is not None]
         listed: Value = [{"Name": bucket.name, "CreationDate": timestamp(bucket.created_ms)} for bucket in found]
         value: dict[str, Value] = {"Owner": OWNER, "Buckets": {"Bucket": listed}}
         if more and names:
@@ -181,32 +191,34 @@ class Buckets:
         return S3Response.document("ListAllMyBucketsResult", value)
 
     async def create(self, request: S3Request) -> S3Response:
-        """PUT /bucket. As in S3's first region, creating one's own bucket again changes nothing.
+        """Handle CreateBucket (PUT /bucket). As in us-east-1, creating an existing bucket succeeds and changes nothing.
 
-        S3Error: it is there, and has other tags or another object ownership than asked for.
+        Raises S3Error if the bucket exists with tags or an Object Ownership other than those requested.
         """
         name = request.bucket
         check_offered(request.headers)
         documents = {}
         if request.body.size:
-            documents = _tags_of_new(await request.document("CreateBucketConfiguration"))
-        if owns := request.headers.get("x-amz-object-ownership", ""):
-            _check_ownership(owns)
-            if owns == _ENFORCED and request.headers.get("x-amz-acl") in (PUBLIC_READ, PUBLIC_WRITE):
+            documents = _initial_tags(await request.document("CreateBucketConfiguration"))
+        if ownership := request.headers.get("x-amz-object-ownership", ""):
+            _check_ownership(ownership)
+            if ownership == _ENFORCED and request.headers.get("x-amz-acl") in (PUBLIC_READ, PUBLIC_WRITE):
                 raise acl_against_ownership()
-            documents["ownershipControls"] = written("OwnershipControls", {"Rule": {"ObjectOwnership": owns}}).decode()
-        found = await self._look(name)
+            documents["ownershipControls"] = written(
+                "OwnershipControls", {"Rule": {"ObjectOwnership": ownership}}
+            ).decode()
+        found = await self._load(name)
         if found is None:
             check_new_bucket(name)
-            attributes = {f"{DOCUMENT}{what}": text for what, text in documents.items()}
+            attributes = {f"{DOCUMENT}{subresource}": text for subresource, text in documents.items()}
             try:
                 await self._write(name, {CREATED: str(time.time_ns() // 1_000_000), **attributes}, expects=0)
-            except S3Error as error:  # somebody else has created it meanwhile, and may have set it up
+            except S3Error as error:  # a concurrent request has created the bucket, and may have configured it
                 if error.code != "OperationAborted":
                     raise
-                found = await self._look(name)
+                found = await self._load(name)
         if found is not None:
-            _check_same(found, documents)
+            _check_no_conflict(found, documents)
         return S3Response(headers={"location": f"/{name}"})
 
     async def _write(self, name: str, attributes: dict[str, str], expects: int = -1) -> None:
@@ -215,9 +227,9 @@ class Buckets:
                 f"{name}/{FOLDER_PART}", b"", mode=_FOLDER_MODE, attributes=attributes, expects=expects
             )
         except VersionChanged:
-            raise S3Error("OperationAborted", "Somebody else is changing this bucket; try again") from None
+            raise S3Error("OperationAborted", "Another request is changing this bucket; try again") from None
         finally:
-            self._forget(name)
+            self._invalidate(name)
 
     async def change(
         self,
@@ -227,18 +239,18 @@ class Buckets:
         documents: Mapping[str, str] | None = None,
         missing: Mapping[str, str] | None = None,
     ) -> None:
-        """Set the versioning status of a bucket, or documents. An empty one is removed.
+        """Update the versioning status or the configuration documents of a bucket. An empty document is removed.
 
-        `missing`: documents that are set only if the bucket has none of this kind.
+        The documents in `defaults` are set only if the bucket has no document of that kind yet.
         """
-        bucket = await self._look(name)
+        bucket = await self._load(name)
         if bucket is None:
             raise S3Error("NoSuchBucket", "The specified bucket does not exist", {"BucketName": name})
         attributes = {CREATED: str(bucket.created_ms)}
         if status or bucket.status:
-            attributes |= {STATUS: status or bucket.status, SPANS: _closed(bucket.spans)}
+            attributes |= {STATUS: status or bucket.status, SPANS: _format_spans(bucket.spans)}
         kept = {**(missing or {}), **bucket.documents, **(documents or {})}
-        attributes |= {f"{DOCUMENT}{what}": text for what, text in kept.items() if text}
+        attributes |= {f"{DOCUMENT}{subresource}": text for subresource, text in kept.items() if text}
         await self._write(name, attributes, bucket.entry)
 
     async def head(self, request: S3Request) -> S3Response:
@@ -246,7 +258,11 @@ class Buckets:
         return S3Response(headers={"x-amz-bucket-region": "us-east-1"})
 
     async def delete(self, request: S3Request) -> S3Response:
-        """DELETE /bucket. S3Error: something is in it, older versions included where they show."""
+        """Handle DeleteBucket (DELETE /bucket).
+
+        Raises S3Error (BucketNotEmpty) if the bucket contains an object, or an older version that is visible through
+        S3.
+        """
         bucket = await self.get(request.bucket)
         prefix = f"{bucket.name}/"
         page = await page_of(self._client, prefix, limit=2)
@@ -257,11 +273,11 @@ class Buckets:
             raise S3Error("BucketNotEmpty", "The bucket you tried to delete is not empty", {"BucketName": bucket.name})
         if bucket.entry:
             await self._client.remove(prefix + FOLDER_PART)
-        self._forget(bucket.name)
+        self._invalidate(bucket.name)
         return S3Response(204)
 
     async def _removed_versions(self, bucket: Bucket) -> list[str]:
-        """The first key that is removed and has versions with ids."""
+        """Return a list with the first deleted key whose delete marker has a version id, or [] if there is none."""
         after = ""
         while True:
             page = await page_of(self._client, f"{bucket.name}/", after=after, removed=True)
@@ -272,10 +288,10 @@ class Buckets:
                 return []
             after = page.after
 
-    # -- what is set for a bucket
+    # -- bucket configuration
 
     async def configuration(self, request: S3Request, what: str) -> S3Response:
-        """GET /bucket?what"""
+        """Handle a GET of one bucket configuration, such as GetBucketCors (GET /bucket?cors)."""
         bucket = await self.get(request.bucket)
         if what == "versioning":
             return S3Response.document("VersioningConfiguration", {"Status": bucket.status} if bucket.status else {})
@@ -283,22 +299,22 @@ class Buckets:
             return S3Response.document("LocationConstraint", {})
         if what in bucket.documents:
             return S3Response(headers={"content-type": "application/xml"}, body=bucket.documents[what].encode())
-        if what == "encryption":  # as it always is
+        if what == "encryption":  # dfs always encrypts
             rule: Value = {"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}
             return S3Response.document("ServerSideEncryptionConfiguration", {"Rule": rule})
-        raise S3Error(_MISSING[what], f"The bucket has no {what} configuration", {"BucketName": bucket.name})
+        raise S3Error(_NOT_FOUND_CODES[what], f"The bucket has no {what} configuration", {"BucketName": bucket.name})
 
     async def set_versioning(self, request: S3Request) -> S3Response:
-        """PUT /bucket?versioning"""
+        """Handle PutBucketVersioning (PUT /bucket?versioning)."""
         bucket = await self.get(request.bucket)
-        wanted = await request.document("VersioningConfiguration")
-        status = wanted.get("Status")
+        document = await request.document("VersioningConfiguration")
+        status = document.get("Status")
         if status not in ("Enabled", "Suspended"):
             raise S3Error("MalformedXML", "The versioning status must be Enabled or Suspended")
-        if wanted.get("MfaDelete", "Disabled") != "Disabled":
+        if document.get("MfaDelete", "Disabled") != "Disabled":
             raise not_offered("MFA delete")
-        if others := {each.name for each in wanted.inner if each.text != "false"} - {"Status", "MfaDelete"}:
-            raise not_offered(f"Versioning with {', '.join(sorted(others))}")  # MinIO excludes folders
+        if others := {each.name for each in document.inner if each.text != "false"} - {"Status", "MfaDelete"}:
+            raise not_offered(f"Versioning with {', '.join(sorted(others))}")  # MinIO can exclude folders
         if status == "Suspended" and "object-lock" in bucket.documents:
             raise S3Error("InvalidBucketState", "An Object Lock configuration is present on this bucket")
         if status != bucket.status:
@@ -308,7 +324,10 @@ class Buckets:
     async def set_document(
         self, request: S3Request, what: str, check_now: Callable[[str, str], Awaitable[None]] | None = None
     ) -> S3Response:
-        """PUT /bucket?what, for what is kept as it was sent. `check_now` refuses what the bucket cannot have now."""
+        """Handle a PUT of a bucket configuration that is stored as XML, such as PutBucketCors (PUT /bucket?cors).
+
+        `check_now` is called with the bucket name and the XML, and raises if they conflict with the bucket's state.
+        """
         name, check = _DOCUMENTS[what]
         data = await request.body.whole(DOCUMENT_BYTES_MAX)
         document = read(data, name)
@@ -321,14 +340,17 @@ class Buckets:
         return S3Response(204 if what == "tagging" else 200)
 
     async def delete_document(self, request: S3Request, what: str) -> S3Response:
-        """DELETE /bucket?what"""
+        """Handle a DELETE of one bucket configuration, such as DeleteBucketCors (DELETE /bucket?cors)."""
         if what in (await self.get(request.bucket)).documents:
             await self.change(request.bucket, documents={what: ""})
         return S3Response(204)
 
 
-def _closed(spans: tuple[tuple[int, int], ...]) -> str:
-    """The spans as text; the open one ends with the version that is about to be written. Adjacent ones become one."""
+def _format_spans(spans: tuple[tuple[int, int], ...]) -> str:
+    """Serialise the ranges of version numbers that have versioning enabled, merging adjacent ranges.
+
+    A range that is still open is written without an end. It then ends at the folder entry that is about to be written.
+    """
     merged: list[tuple[int, int]] = []
     for first, last in spans:
         begins = merged.pop()[0] if merged and merged[-1][1] == first else first
@@ -343,8 +365,11 @@ def _check_encryption(document: Element) -> None:
                 raise not_offered(f"Encryption with {each.get('SSEAlgorithm')}")
 
 
-def _tags_of_new(configuration: Element) -> dict[str, str]:
-    """The document for the tags that a new bucket gets. S3Error: it is to be something else than a bucket with tags."""
+def _initial_tags(configuration: Element) -> dict[str, str]:
+    """Return the tags in a CreateBucketConfiguration as {"tagging": XML}, or {} if it has none.
+
+    Raises S3Error if a tag is invalid, or if the configuration has elements other than LocationConstraint and Tags.
+    """
     if others := {each.name for each in configuration.inner} - {"LocationConstraint", "Tags"}:
         raise not_offered(f"A bucket with {', '.join(sorted(others))}")
     found = [tag for each in configuration.all("Tags") for tag in each.inner]
@@ -356,16 +381,18 @@ def _tags_of_new(configuration: Element) -> dict[str, str]:
     return {"tagging": text.decode()}
 
 
-def _check_same(bucket: Bucket, documents: Mapping[str, str]) -> None:
-    """S3Error: a bucket that is there has other documents of these kinds. One without them is taken as it is: programs
-    that create their bucket at each start must go on.
+def _check_no_conflict(bucket: Bucket, documents: Mapping[str, str]) -> None:
+    """Raise S3Error if an existing bucket's tags or Object Ownership conflict with `documents` from a CreateBucket.
+
+    A setting that the bucket does not have is no conflict, so that programs which create their bucket at every start
+    keep working.
     """
-    asked = {what: text for what, text in documents.items() if what in bucket.documents}
-    wanted = bucket._replace(documents={**bucket.documents, **asked})
+    requested = {subresource: text for subresource, text in documents.items() if subresource in bucket.documents}
+    wanted = bucket._replace(documents={**bucket.documents, **requested})
     if wanted.without_acls != bucket.without_acls or _tags(wanted) != _tags(bucket):
         raise S3Error(
             "BucketAlreadyOwnedByYou",
-            "The bucket is there already, with other tags or another object ownership. Set them by themselves",
+            "The bucket already exists with different tags or object ownership. Set them in separate requests",
             {"BucketName": bucket.name},
         )
 
@@ -379,24 +406,24 @@ def acl_against_ownership() -> S3Error:
     return S3Error("InvalidBucketAclWithObjectOwnership", f"Bucket cannot have ACLs set with {_ENFORCED}")
 
 
-def _check_ownership(wanted: str) -> None:
-    if wanted not in _OWNERSHIPS:
-        raise S3Error("InvalidArgument", f"Object ownership is one of {', '.join(_OWNERSHIPS)}")
+def _check_ownership(ownership: str) -> None:
+    if ownership not in _OWNERSHIPS:
+        raise S3Error("InvalidArgument", f"Object ownership must be one of {', '.join(_OWNERSHIPS)}")
 
 
 def _check_controls(document: Element) -> None:
     rules = document.all("Rule")
     if len(rules) != 1:
-        raise S3Error("MalformedXML", "Ownership controls have one rule")
+        raise S3Error("MalformedXML", "Ownership controls must have exactly one rule")
     _check_ownership(rules[0].get("ObjectOwnership"))
 
 
 def _check_block(document: Element) -> None:
     if any(each.text.lower() not in ("true", "false") for each in document.inner):
-        raise S3Error("MalformedXML", "What a public access block says is true or false")
+        raise S3Error("MalformedXML", "Each setting of a public access block must be true or false")
 
 
-# what: the name of its document, and a function that refuses one that could not be carried out
+# subresource -> (root element of its document, function that raises S3Error for an invalid or unsupported document)
 _DOCUMENTS: dict[str, tuple[str, Callable[[Element], object]]] = {
     "cors": ("CORSConfiguration", read_cors),
     "lifecycle": ("LifecycleConfiguration", check_lifecycle),
@@ -406,11 +433,11 @@ _DOCUMENTS: dict[str, tuple[str, Callable[[Element], object]]] = {
     "tagging": ("Tagging", read_tags),
 }
 assert set(_DOCUMENTS) == set(SETTABLE)
-READABLE = ("location", "object-lock", "versioning", *ABSENT, *SETTABLE)  # what `Buckets.configuration` knows
+READABLE = ("location", "object-lock", "versioning", *ABSENT, *SETTABLE)  # served by `Buckets.configuration`
 
 
 def acl_document(everyone: Iterable[str]) -> S3Response:
-    """What is named is allowed to everyone, READ and WRITE or nothing, and everything to the owner."""
+    """Return an ACL response that grants full control to the owner, and the permissions in `everyone` to AllUsers."""
     kind = '<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="'
     grants = [
         f'{kind}Group"><URI>{EVERYONE}</URI></Grantee><Permission>{each}</Permission></Grant>' for each in everyone
@@ -419,16 +446,16 @@ def acl_document(everyone: Iterable[str]) -> S3Response:
         f'{kind}CanonicalUser"><ID>dfs</ID><DisplayName>dfs</DisplayName></Grantee>'
         "<Permission>FULL_CONTROL</Permission></Grant>"
     )
-    answer = S3Response.document("AccessControlPolicy", {"Owner": OWNER, "AccessControlList": ""})
-    answer.body = answer.body.replace(b"<AccessControlList>", f"<AccessControlList>{''.join(grants)}".encode())
-    return answer
+    response = S3Response.document("AccessControlPolicy", {"Owner": OWNER, "AccessControlList": ""})
+    response.body = response.body.replace(b"<AccessControlList>", f"<AccessControlList>{''.join(grants)}".encode())
+    return response
 
 
 def timestamp(milliseconds: int) -> str:
-    """A time as the documents of S3 have it: whole seconds, since clients compare it with the header Last-Modified."""
+    """Format a time for an S3 XML response, in whole seconds because clients compare it with Last-Modified."""
     return _timestamp(milliseconds // 1000)
 
 
-@lru_cache(maxsize=1024)  # objects of a listing were often stored together
+@lru_cache(maxsize=1024)  # the objects in a listing were often uploaded in the same second
 def _timestamp(seconds: int) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S.000Z", time.gmtime(seconds))

@@ -1,6 +1,7 @@
-"""The checksums of S3: computed while a body arrives, and combined for uploads in parts.
+"""S3 checksums: compute them while a body arrives, and combine those of the parts of a multipart upload.
 
-S3 has those of `ChecksumAlgorithm` in its model (botocore, `data/s3`). XXHASH64, XXHASH3 and XXHASH128 are refused.
+The algorithms are listed as `ChecksumAlgorithm` in the S3 API model (botocore, `data/s3`). XXHASH64, XXHASH3 and
+XXHASH128 are not supported, and requests that use them are rejected.
 """
 
 from __future__ import annotations
@@ -14,24 +15,24 @@ from typing import Any, Protocol
 
 from dfs_core.gateway.errors import S3Error, not_offered
 
-CRCS = {"crc32": ("CRC32", 4), "crc32c": ("CRC32C", 4), "crc64nvme": ("CRC64-NVME", 8)}  # model of anycrc, bytes
+CRCS = {"crc32": ("CRC32", 4), "crc32c": ("CRC32C", 4), "crc64nvme": ("CRC64-NVME", 8)}  # (anycrc model, bytes)
 HASHES = {"md5": 16, "sha1": 20, "sha256": 32, "sha512": 64}
 ALGORITHMS = (*CRCS, *HASHES)
 SIZES = {name: size for name, (_, size) in CRCS.items()} | HASHES
 HEADERS = {f"x-amz-checksum-{name}": name for name in ALGORITHMS}
 _SETTINGS = {f"x-amz-checksum-{name}" for name in ("algorithm", "mode", "type")}
-ELEMENTS = {header: f"Checksum{name.upper()}" for header, name in HEADERS.items()}  # in XML documents
+ELEMENTS = {header: f"Checksum{name.upper()}" for header, name in HEADERS.items()}  # header -> XML element
 
 
 def check_offered(headers: Iterable[str]) -> None:
-    """S3Error: one of the headers has a checksum that would not be checked."""
+    """Raise S3Error (NotImplemented) if a header carries a checksum of an algorithm that the gateway cannot verify."""
     for name in headers:
         if name.startswith("x-amz-checksum-") and name not in HEADERS and name not in _SETTINGS:
             raise not_offered(name)
 
 
 class Hasher(Protocol):
-    """What is fed the bytes of a body."""
+    """An incremental hash or CRC, with the interface of `hashlib`."""
 
     def update(self, data: bytes | memoryview, /) -> None: ...
     def digest(self) -> bytes: ...
@@ -51,13 +52,13 @@ class _Crc:
 
 @cache
 def _model(name: str) -> Any:
-    from anycrc import Model  # here: a request without a CRC needs none
+    from anycrc import Model  # imported late: only requests with a CRC need it
 
     return Model(CRCS[name][0])
 
 
 def hasher(name: str) -> Hasher:
-    """A new one for one of ALGORITHMS."""
+    """Return a new hasher for the algorithm `name`, which is one of ALGORITHMS."""
     if name in CRCS:
         return _Crc(name)
     return hashlib.new(name, usedforsecurity=False)
@@ -68,7 +69,9 @@ def encoded(digest: bytes) -> str:
 
 
 def decoded(text: str, name: str) -> bytes:
-    """The digest that a client sent. S3Error: it is none of `name`."""
+    """Decode a base64 digest that a client sent. Raises S3Error if it is not a valid digest for the algorithm
+    `name`.
+    """
     try:
         digest = b64decode(text, validate=True)
     except (Base64Error, ValueError):
@@ -76,14 +79,15 @@ def decoded(text: str, name: str) -> bytes:
     if len(digest) != SIZES[name]:
         if name == "md5":
             raise S3Error("InvalidDigest", "The Content-MD5 you specified was invalid")
-        raise S3Error("BadDigest", f"The value of x-amz-checksum-{name} is no checksum of that kind")
+        raise S3Error("BadDigest", f"The value of x-amz-checksum-{name} is not a valid checksum of that type")
     return digest
 
 
 def combined(name: str, parts: Sequence[tuple[bytes, int]], whole: bool) -> str:
-    """The checksum of an object from the digest and size of each part.
+    """Return the checksum of a multipart object, given the (digest, size) of each part.
 
-    `whole`: of all bytes, as if they had come at once (CRCs only). Else the checksum of the checksums, and how many.
+    With `full_object`, return the checksum of the concatenated bytes, which is possible only for CRCs. Otherwise return
+    the COMPOSITE checksum: the checksum of the parts' digests, followed by "-" and the number of parts.
     """
     if whole:
         value = int.from_bytes(parts[0][0])

@@ -1,4 +1,4 @@
-"""Deleting one version of an object for ever."""
+"""Permanently delete one version of an S3 object."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from dfs_core.gateway.buckets import Bucket
 
 
 async def forget_version(client: Client, bucket: Bucket, entry: KeyEntry, *, bypass: bool = False) -> None:
-    """Delete a version that S3 shows, and those that are hidden behind it.
+    """Permanently delete a version that is visible through S3, and any older versions that it hides.
 
-    Of the versions without an id, S3 shows only the newest. The hidden ones go first, so that none of them becomes
-    current when the shown one is gone, whatever interrupts this. Refused: the version is locked.
+    Of the versions without a version id, S3 shows only the newest (the null version). The hidden ones are deleted
+    first, so that an interruption cannot make one of them current. Raises Refused if the version is locked.
     """
     numbers = [entry.version]
     if not bucket.has_id(entry.version):
@@ -19,9 +19,9 @@ async def forget_version(client: Client, bucket: Bucket, entry: KeyEntry, *, byp
         if "object-lock" in bucket.documents:
             lock = await client.find_lock(entry.version)
             if lock.mode or lock.hold:
-                numbers.reverse()  # a refusal comes before anything is deleted
+                numbers.reverse()  # try the locked version first, so that a refusal deletes nothing
     for number in numbers:
         try:
             await client.forget(entry.key, number, bypass=bypass)
         except NotFound:
-            continue  # somebody else was faster
+            continue  # another request has already deleted it

@@ -1,4 +1,4 @@
-"""Carries out requests, whatever brought them: finds out what each is about, then who may do that, then does it."""
+"""Dispatch S3 requests, independently of HTTP: find the operation and its scope, authorize it, then execute it."""
 
 from __future__ import annotations
 
@@ -21,29 +21,29 @@ from dfs_core.gateway.public_access import Public
 from dfs_core.gateway.request import Operation, S3Request, S3Response, access_denied
 from dfs_core.gateway.request_scope import begin, reach_of, reached
 
-_OF_MINIO = ("x-minio-force-delete", "x-minio-extract")  # delete all that is below; read files within a zip file
+_MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _METHODS = ("GET", "HEAD", "PUT", "POST", "DELETE")
 
 
 class Service:
-    """The operations of the endpoint."""
+    """Routes each S3 request to the handler of its operation, after authorizing it."""
 
     def __init__(self, client: Client) -> None:
         buckets = self.buckets = Buckets(client)
         self.lifecycle = Lifecycle(client, buckets, Listings(client, buckets))
-        own = reached(client)
-        self._listings = Listings(own, buckets)
-        self._objects = Objects(own, buckets, self._listings)
-        self._uploads = Uploads(own, buckets, self._objects)
-        self._public = Public(client, buckets)
-        self._rights = Rights(buckets, self._public, self._objects.find, self._uploads.asked)
-        self.operations = {  # each needs the right that `ACTIONS` names
-            **{(BUCKET, *each): operation for each, operation in self._of_buckets().items()},
-            **{(OBJECT, *each): operation for each, operation in self._of_objects().items()},
+        scoped = reached(client)
+        self._listings = Listings(scoped, buckets)
+        self._objects = Objects(scoped, buckets, self._listings)
+        self._uploads = Uploads(scoped, buckets, self._objects)
+        self._public_access = Public(client, buckets)
+        self._authorizer = Rights(buckets, self._public_access, self._objects.find, self._uploads.asked)
+        self.operations = {  # each requires the policy action listed in `ACTIONS`
+            **{(BUCKET, *each): operation for each, operation in self._bucket_operations().items()},
+            **{(OBJECT, *each): operation for each, operation in self._object_operations().items()},
         }
 
-    def _of_buckets(self) -> dict[tuple[str, str], Operation]:
-        buckets, public = self.buckets, self._public
+    def _bucket_operations(self) -> dict[tuple[str, str], Operation]:
+        buckets, public = self.buckets, self._public_access
         return {
             ("PUT", ""): self._create_bucket,
             ("HEAD", ""): buckets.head,
@@ -60,16 +60,16 @@ class Service:
             ("GET", "policyStatus"): public.policy_status,
             ("PUT", "object-lock"): self._objects.locks.configure,
             ("PUT", "versioning"): buckets.set_versioning,
-            **{("GET", what): partial(buckets.configuration, what=what) for what in READABLE},
-            **{("PUT", what): partial(buckets.set_document, what=what) for what in SETTABLE},
+            **{("GET", subresource): partial(buckets.configuration, what=subresource) for subresource in READABLE},
+            **{("PUT", subresource): partial(buckets.set_document, what=subresource) for subresource in SETTABLE},
             ("PUT", "ownershipControls"): partial(
                 buckets.set_document, what="ownershipControls", check_now=public.check_ownership
             ),
-            **{("DELETE", what): partial(buckets.delete_document, what=what) for what in SETTABLE},
+            **{("DELETE", subresource): partial(buckets.delete_document, what=subresource) for subresource in SETTABLE},
             **BucketStubs(buckets).operations(),
         }
 
-    def _of_objects(self) -> dict[tuple[str, str], Operation]:
+    def _object_operations(self) -> dict[tuple[str, str], Operation]:
         objects, uploads = self._objects, self._uploads
         return {
             ("GET", ""): objects.get,
@@ -95,65 +95,65 @@ class Service:
         }
 
     async def carry_out(self, request: S3Request) -> S3Response:
-        """S3Error: the request may not do this, or nobody can."""
-        what, method = request.what, request.method
-        if wanted := [name for name in _OF_MINIO if request.headers.get(name, "").lower() == "true"]:
-            raise not_offered(wanted[0])
+        """Authorize and execute a request. Raises S3Error if it is denied, is not supported, or fails."""
+        subresource, method = request.what, request.method
+        if unsupported := [name for name in _MINIO_HEADERS if request.headers.get(name, "").lower() == "true"]:
+            raise not_offered(unsupported[0])
         if not request.bucket:
             if request.anyone is not None:
                 raise access_denied()
-            if method != "GET" or what:
-                raise not_offered(f"{method} /{what and '?' + what}")
+            if method != "GET" or subresource:
+                raise not_offered(f"{method} /{subresource and '?' + subresource}")
             return await self.buckets.list_all(request)
         kind = OBJECT if request.key else BUCKET
-        operation = self.operations.get((kind, method, what))
-        if operation is None or (kind, method, what) not in ACTIONS:
-            if not request.may_itself(what):
+        operation = self.operations.get((kind, method, subresource))
+        if operation is None or (kind, method, subresource) not in ACTIONS:
+            if not request.may_itself(subresource):
                 raise access_denied()
             if method not in _METHODS:
                 raise S3Error("MethodNotAllowed", "The specified method is not allowed against this resource")
-            raise not_offered(f"{method} {kind}{what and '?' + what}")
+            raise not_offered(f"{method} {kind}{subresource and '?' + subresource}")
         begin(reach_of(request))
         if (headers := with_acl(request.headers)) is not request.headers:
             request = dataclasses.replace(request, headers=headers)
-        return await operation(await self._rights.permitted(request, what))
+        return await operation(await self._authorizer.permitted(request, subresource))
 
-    # -- operations that also change what everyone may do
+    # -- operations that can also change public access
 
     async def _create_bucket(self, request: S3Request) -> S3Response:
-        """PUT /bucket"""
-        answer = await self.buckets.create(request)
+        """Handle CreateBucket (PUT /bucket), including a public ACL and Object Lock if they are requested."""
+        response = await self.buckets.create(request)
         if _is_public(request):
-            await self._public.set_acl(request, request.headers["x-amz-acl"])
+            await self._public_access.set_acl(request, request.headers["x-amz-acl"])
         if enables_locks(request):
             await self._objects.locks.enable(request.bucket)
-        return answer
+        return response
 
     async def _delete_bucket(self, request: S3Request) -> S3Response:
-        """DELETE /bucket"""
-        answer = await self.buckets.delete(request)
-        await self._public.forget(request.bucket)
-        return answer
+        """Handle DeleteBucket (DELETE /bucket), and revoke the bucket's public permissions."""
+        response = await self.buckets.delete(request)
+        await self._public_access.forget(request.bucket)
+        return response
 
     async def _put(self, request: S3Request) -> S3Response:
-        """PUT /bucket/key"""
+        """Handle PutObject and CopyObject (PUT /bucket/key)."""
         if _is_public(request):
-            await self._public.allow_object(request)
+            await self._public_access.allow_object(request)
         return await (self._objects.put if request.source is None else self._objects.copy)(request)
 
     async def _begin_upload(self, request: S3Request) -> S3Response:
-        """POST /bucket/key?uploads"""
+        """Handle CreateMultipartUpload (POST /bucket/key?uploads)."""
         if _is_public(request):
-            await self._public.allow_object(request)
+            await self._public_access.allow_object(request)
         return await self._uploads.create(request)
 
     async def _set_acl(self, request: S3Request) -> S3Response:
-        """PUT /bucket?acl and /bucket/key?acl"""
-        acl = await self._public.wanted_acl(request)
+        """Handle PutBucketAcl (PUT /bucket?acl) and PutObjectAcl (PUT /bucket/key?acl)."""
+        acl = await self._public_access.wanted_acl(request)
         if not request.key:
-            return await self._public.set_acl(request, acl)
+            return await self._public_access.set_acl(request, acl)
         if acl != "private":
-            await self._public.allow_object(request)
+            await self._public_access.allow_object(request)
         return await self._objects.set_acl(request, acl)
 
 

@@ -1,7 +1,6 @@
-"""The errors that S3 clients understand: a code, an HTTP status and a text.
+"""S3 error responses, each with an error code, an HTTP status and a message.
 
-The statuses are those of "Error responses" in the API reference of S3, and of `errorCodes` in MinIO
-(`cmd/api-errors.go`).
+The statuses follow "Error responses" in the S3 API reference, and `errorCodes` in MinIO (`cmd/api-errors.go`).
 """
 
 from __future__ import annotations
@@ -76,7 +75,10 @@ STATUS = {
 
 
 class S3Error(Exception):
-    """An answer that refuses a request. `facts` are further elements of the answer, `headers` further headers."""
+    """An error that is returned to the client as an S3 error response.
+
+    `details` are additional XML elements of the response, and `headers` are additional HTTP headers.
+    """
 
     def __init__(
         self, code: str, text: str, facts: dict[str, str] | None = None, headers: dict[str, str] | None = None
@@ -87,6 +89,6 @@ class S3Error(Exception):
         self.facts, self.headers = facts or {}, headers or {}
 
 
-def not_offered(what: str) -> S3Error:
-    """The answer for a part of S3 that this endpoint does not have."""
-    return S3Error("NotImplemented", f"{what} is not offered by this endpoint")
+def not_offered(feature: str) -> S3Error:
+    """Return the NotImplemented error for an S3 feature that the gateway does not support."""
+    return S3Error("NotImplemented", f"{feature} is not supported by this S3 gateway")

@@ -1,11 +1,11 @@
-"""Buckets and keys of S3 as keys of the store, and the way back.
+"""Map S3 buckets and object keys to dfs keys, and back.
 
-A bucket is the first part of a key, so `photos/2024/a.jpg` is the object `2024/a.jpg` of the bucket `photos`. S3 also
-allows what a key cannot have:
+The bucket is the first component of the dfs key, so `photos/2024/a.jpg` is the object `2024/a.jpg` in the bucket
+`photos`. S3 allows some keys that dfs does not, and these are escaped:
 
-- `dir/` is the entry of the folder `dir`, which `store -r` makes for an empty folder: `dir/‛folder`.
-- An empty part, "." and ".." get the ending ".‛", which sorts almost where their slash would.
-- A part that looks like one of these spellings gets one more "‛".
+- `dir/` maps to `dir/‛folder`, the folder entry that `store -r` creates for an empty directory.
+- An empty component, "." and ".." get the suffix ".‛", which sorts almost where their slash would.
+- A component that already looks like one of these escapes gets one more "‛".
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from dfs_core.client.filenames import one_spelling
 from dfs_core.gateway.errors import S3Error
 
 FOLDER_PART = "‛folder"
-UPLOADS = "‛uploads"  # a hidden folder; what is older than a week there, the cluster removes
-IMPORTED = "dfs-imported"  # an attribute: tag and key that the object had in the service from which it was imported
-VERSION_THERE = "dfs-version-id"  # the id that a version had there
+UPLOADS = "‛uploads"  # a hidden folder; the cluster deletes its contents after a week
+IMPORTED = "dfs-imported"  # attribute of an imported object: its ETag and key in the source service
+VERSION_THERE = "dfs-version-id"  # attribute of an imported version: its id in the source service
 _KEY_BYTES_MAX = 1024
-_STORE_KEY_BYTES_MAX = 4096
-_MARK = "‛"  # only in what is spelled otherwise than in S3
-_ODD = re.compile(r"(?:^|/)\.{0,2}(?:/|$)")
+_DFS_KEY_BYTES_MAX = 4096
+_MARK = "‛"  # the escape character
+_NEEDS_ESCAPE = re.compile(r"(?:^|/)\.{0,2}(?:/|$)")
 _DOTS = re.compile(r"(\.{1,3})‛+")
 _FOLDER = re.compile(r"‛folder‛*")
 _BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
@@ -32,7 +32,7 @@ _ADDRESS = re.compile(r"\d+\.\d+\.\d+\.\d+")
 
 
 class Source(NamedTuple):
-    """The object that a copy is made of."""
+    """The source object of a CopyObject or UploadPartCopy request."""
 
     bucket: str
     key: str
@@ -40,7 +40,7 @@ class Source(NamedTuple):
 
 
 def copy_source(text: str) -> Source:
-    """What the header x-amz-copy-source names."""
+    """Parse the x-amz-copy-source header. Raises S3Error if it lacks a bucket or a key."""
     path, _, version = text.partition("?versionId=")
     bucket, _, key = unquote(path).removeprefix("/").partition("/")
     if not bucket or not key:
@@ -49,20 +49,23 @@ def copy_source(text: str) -> Source:
 
 
 def uploads_into(bucket: str) -> str:
-    """How the hidden keys of uploads in parts into a bucket begin. Others may, too (`is_upload_into`)."""
+    """Return the prefix of the hidden keys that hold a bucket's multipart uploads.
+
+    The uploads of a bucket whose name continues with `~` have this prefix too; `is_upload_into` tells them apart.
+    """
     return f"{UPLOADS}/{bucket}~"
 
 
 def is_upload_into(bucket: str, key: str) -> bool:
-    """Whether a hidden key belongs to this bucket, and not to one whose name goes on with a `~`."""
+    """Return whether a hidden key belongs to a multipart upload into `bucket`, and not into a bucket `bucket~...`."""
     begins = uploads_into(bucket)
     return key.startswith(begins) and "~" not in key[len(begins) :].partition("/")[0]
 
 
 def can_be_bucket(name: str) -> bool:
-    """Whether a folder at the top of the store can have this name, and S3 shows it.
+    """Return whether `name` is a valid name for a top-level folder that is visible as a bucket.
 
-    Keys also begin with `photos/2024`, but what is set for the bucket `photos` would not count there.
+    A nested folder such as `photos/2024` must not act as a bucket: it would bypass the configuration of `photos`.
     """
     if not name or name in (".", "..") or name.startswith("‛") or "/" in name or "\0" in name:
         return False
@@ -74,63 +77,67 @@ def can_be_bucket(name: str) -> bool:
 
 
 def check_new_bucket(name: str) -> None:
-    """S3Error: a bucket of this name cannot be created. Folders of other names can still be used as buckets."""
+    """Raise S3Error if `name` breaks the S3 naming rules for new buckets.
+
+    An existing folder with such a name can still be used as a bucket.
+    """
     if not _BUCKET.fullmatch(name) or _ADDRESS.fullmatch(name) or any(pair in name for pair in ("..", ".-", "-.")):
         raise S3Error("InvalidBucketName", "The specified bucket is not valid", {"BucketName": name})
 
 
 def new_key(bucket: str, key: str) -> str:
-    """As `store_key`, for an object that is about to be made. S3Error: it is too long for S3."""
+    """Return the dfs key for a new object, like `dfs_key`. Also raises S3Error if the key exceeds S3's length limit."""
     if len(key.encode("utf-8", "surrogateescape")) > _KEY_BYTES_MAX:
         raise S3Error("KeyTooLongError", "Your key is too long")
     return store_key(bucket, key)
 
 
 def store_key(bucket: str, key: str) -> str:
-    """The key in the store of an object. The shell may have stored it, and has longer keys than S3.
+    """Return the dfs key of an S3 object.
 
-    S3Error: no key in the store can be like this.
+    S3's length limit is not enforced here, because other dfs clients can store longer keys. Raises S3Error if the
+    result would not be a valid dfs key.
     """
-    if _ODD.search(key) or _MARK in key:
+    if _NEEDS_ESCAPE.search(key) or _MARK in key:
         *folders, last = key.split("/")
-        last = f"{last}‛" if _FOLDER.fullmatch(last) else _spelled(last) if last else FOLDER_PART
-        key = "/".join((*(_spelled(part) for part in folders), last))
-    spelled = f"{bucket}/{key}"
+        last = f"{last}‛" if _FOLDER.fullmatch(last) else _escape(last) if last else FOLDER_PART
+        key = "/".join((*(_escape(part) for part in folders), last))
+    full_key = f"{bucket}/{key}"
     try:
-        size = len(spelled.encode())
+        size = len(full_key.encode())
     except UnicodeEncodeError:
         raise S3Error("InvalidURI", "A key must be valid UTF-8") from None
-    if "\0" in spelled or size > _STORE_KEY_BYTES_MAX:
-        raise S3Error("InvalidArgument", "A key cannot contain a NUL character or that many empty parts")
-    return spelled
+    if "\0" in full_key or size > _DFS_KEY_BYTES_MAX:
+        raise S3Error("InvalidArgument", "The key contains a NUL character, or is too long once it is escaped")
+    return full_key
 
 
 def store_prefix(prefix: str) -> str:
-    """The beginning that the keys in the store have whose S3 keys begin with `prefix`."""
-    if not _ODD.search(prefix) and _MARK not in prefix:
+    """Convert a prefix of S3 keys to the prefix of the corresponding dfs keys, without the bucket."""
+    if not _NEEDS_ESCAPE.search(prefix) and _MARK not in prefix:
         return prefix
     *folders, last = prefix.split("/")
-    return "/".join((*(_spelled(part) for part in folders), last))
+    return "/".join((*(_escape(part) for part in folders), last))
 
 
 def begins(key: str, prefix: str) -> bool:
-    """Whether a key begins with `prefix`, in whichever Unicode normal forms: a node finds a key by each of them."""
+    """Return whether `key` starts with `prefix`, ignoring Unicode normalization as a node does when it finds a key."""
     return one_spelling(key).startswith(one_spelling(prefix))
 
 
 def sorts_elsewhere(key: str) -> bool:
-    """Whether the key in the store of this S3 key does not sort as S3 sorts it: its last part has another spelling."""
+    """Return whether this S3 key sorts differently as a dfs key, because its last component is escaped."""
     return key.rpartition("/")[2] in ("", ".", "..")
 
 
-def _spelled(part: str) -> str:
+def _escape(part: str) -> str:
     if part in ("", ".", ".."):
         return f"{part}.‛"
     return f"{part}‛" if _DOTS.fullmatch(part) else part
 
 
 def object_key(stored: str) -> str:
-    """The S3 key of a key in the store, without its bucket. Empty: it is the entry of the bucket itself."""
+    """Convert a dfs key to its S3 object key, without the bucket. Returns "" for the bucket's own folder entry."""
     key = stored.partition("/")[2]
     if _MARK not in key:
         return key
@@ -140,11 +147,11 @@ def object_key(stored: str) -> str:
     elif _FOLDER.fullmatch(last):
         last = last[:-1]
     else:
-        last = _unspelled(last)
-    return "/".join((*(_unspelled(part) for part in folders), last))
+        last = _unescape(last)
+    return "/".join((*(_unescape(part) for part in folders), last))
 
 
-def _unspelled(part: str) -> str:
+def _unescape(part: str) -> str:
     found = _DOTS.fullmatch(part)
     if found is None:
         return part

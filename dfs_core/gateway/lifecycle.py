@@ -1,11 +1,13 @@
-"""Lifecycle rules of buckets: what is deleted when it reaches an age.
+"""Apply the lifecycle rules of buckets: expire objects, noncurrent versions and incomplete multipart uploads.
 
-Ages are differences of log time, which every node counts alike and no wrong clock changes; it stands still while the
-cluster is off. A date is an age, too: that of the bucket's rules when it comes.
+Ages are measured in log time, which is the same on all nodes, is not affected by wrong clocks, and stands still while
+the cluster is down. A rule with a date is also converted to log time: the date is reached when enough log time has
+passed since the bucket's rules were written.
 
-Once a day, one of the running endpoints carries out the rules: the one that first writes the next version of a hidden
-key. It writes another one at the end; if this is missing for hours, the next endpoint begins again. An object that
-was replaced meanwhile stays, since the log removes only the version seen here.
+The rules are applied once a day by one of the running gateways: the first to write the next version of a hidden key.
+That gateway writes another version when it has finished. If this version is still missing after some hours, the next
+gateway starts over. An object that is overwritten during a pass is kept, because each deletion is conditional on the
+version that was listed.
 """
 
 from __future__ import annotations
@@ -26,11 +28,11 @@ from dfs_core.gateway.listing import Listings
 from dfs_core.gateway.request import page_of
 from dfs_core.gateway.s3_xml import read
 
-_FIRST_AFTER_S, _LOOK_EVERY_S = 300.0, 3600.0
+_START_DELAY_S, _POLL_INTERVAL_S = 300.0, 3600.0
 AGAIN_AFTER_S = (60.0, 600.0, 3600.0)
 _DAY_MS = 86_400_000
 _PERIOD_MS = _DAY_MS - 1_800_000
-_GIVEN_UP_MS = 4 * 3_600_000  # an endpoint that has not finished by then has probably ended
+_TAKEOVER_AFTER_MS = 4 * 3_600_000  # a gateway that has not finished by then has probably stopped
 _FINISHED = b"finished"
 _TURN, _CLOCK = f"{UPLOADS}/~lifecycle/turn", f"{UPLOADS}/~lifecycle/clock"
 
@@ -38,7 +40,7 @@ log = logging.getLogger("dfs.s3")
 
 
 class Done(NamedTuple):
-    """How much was deleted."""
+    """The numbers of objects, versions and incomplete multipart uploads that lifecycle rules deleted."""
 
     objects: int = 0
     versions: int = 0
@@ -46,34 +48,39 @@ class Done(NamedTuple):
 
 
 class Lifecycle:
+    """The background task of a gateway that applies the lifecycle rules of all buckets."""
+
     def __init__(self, client: Client, buckets: Buckets, listings: Listings) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
-        self._turn = 0  # the version that this endpoint wrote for it
+        self._turn = 0  # the version of _TURN with which this gateway claimed the pass
 
     async def run(self) -> NoReturn:
-        """Carry out the rules every day, if no other endpoint does."""
-        await asyncio.sleep(_FIRST_AFTER_S)
+        """Apply the lifecycle rules of all buckets once a day, unless another gateway does. Runs until cancelled."""
+        await asyncio.sleep(_START_DELAY_S)
         while True:
             try:
-                names = await self._with_rules()
+                names = await self._buckets_with_rules()
                 now_ms = await self.take_turn() if names else 0
                 if now_ms:
                     done = await self.carry_out(names, now_ms)
                     await self.end_turn()
                     if any(done):
-                        log.info("lifecycle rules deleted %d objects, %d versions and %d unfinished uploads", *done)
+                        log.info("lifecycle rules deleted %d objects, %d versions and %d incomplete uploads", *done)
             except (DfsError, S3Error) as error:
-                log.warning("lifecycle rules were not carried out: %s", error)
-            await asyncio.sleep(_LOOK_EVERY_S)
+                log.warning("could not apply lifecycle rules: %s", error)
+            await asyncio.sleep(_POLL_INTERVAL_S)
 
     async def take_turn(self) -> int:
-        """The log time, if this endpoint is to carry out the rules now; otherwise 0."""
+        """Try to claim the daily lifecycle pass for this gateway.
+
+        Returns the current log time on success, or 0 if no pass is due or another gateway claimed it first.
+        """
         try:
             before = (await self._client.stat(_TURN, holders=False)).entry
         except KeyNotFound:
             before = None
         now_ms = await self._log_ms(_CLOCK)
-        pause_ms = _PERIOD_MS if before is not None and before.size == len(_FINISHED) else _GIVEN_UP_MS
+        pause_ms = _PERIOD_MS if before is not None and before.size == len(_FINISHED) else _TAKEOVER_AFTER_MS
         if now_ms < 0 or (before is not None and now_ms - before.log_ms < pause_ms):
             return 0
         try:
@@ -83,29 +90,37 @@ class Lifecycle:
         return now_ms
 
     async def end_turn(self) -> None:
-        """Let the next turn be tomorrow, unless another endpoint has taken over."""
+        """Mark the lifecycle pass as finished, so that the next is due in a day, unless another gateway took it
+        over.
+        """
         with contextlib.suppress(VersionChanged):
             await self._client.store(_TURN, _FINISHED, expects=self._turn)
 
     async def _log_ms(self, key: str) -> int:
-        """The log time now: that of a version which is stored for it. -1: the node is too old to tell."""
+        """Return the current log time, by writing an empty version of `key` and reading its timestamp.
+
+        Returns -1 if the node's release is too old to report log times.
+        """
         stored = await self._client.store(key, b"")
         return (await self._client.stat(key, stored.version, holders=False)).entry.log_ms
 
     async def carry_out(self, names: Sequence[str], now_ms: int) -> Done:
-        """Delete what the rules of these buckets name. One that fails is repeated later and holds up no other."""
+        """Apply the lifecycle rules of the buckets `names` at log time `now_ms`, and return how much was deleted.
+
+        A bucket that fails with a cluster error is retried later, and does not delay the other buckets.
+        """
         done = Done()
         for pause_s in (0.0, *AGAIN_AFTER_S):
             await asyncio.sleep(pause_s)
             failed = []
             for name in names:
                 try:
-                    bucket = await self._buckets.get(name)  # its rules may have changed meanwhile
+                    bucket = await self._buckets.get(name)  # its rules may have changed since the pass began
                     for rule in _rules(bucket):
                         found = await self._apply(bucket, rule, now_ms)
                         done = Done(*(one + other for one, other in zip(done, found, strict=True)))
                 except (DfsError, S3Error) as error:
-                    log.warning("lifecycle rules of %s were not carried out: %s", name, error)
+                    log.warning("could not apply the lifecycle rules of %s: %s", name, error)
                     if isinstance(error, DfsError):
                         failed.append(name)
             names = failed
@@ -113,8 +128,8 @@ class Lifecycle:
                 break
         return done
 
-    async def _with_rules(self) -> list[str]:
-        """The names of the buckets that have rules."""
+    async def _buckets_with_rules(self) -> list[str]:
+        """Return the names of the buckets that have lifecycle rules."""
         found: list[str] = []
         after = ""
         while True:
@@ -123,7 +138,7 @@ class Lifecycle:
                 try:
                     bucket = await self._buckets.get(folder[:-1])
                 except S3Error:
-                    continue  # it is none, or gone
+                    continue  # the folder is not a bucket, or has been deleted
                 if "lifecycle" in bucket.documents:
                     found.append(bucket.name)
             after = page.after
@@ -138,19 +153,19 @@ class Lifecycle:
         if before_ms >= 0:
             objects = await self._expire(bucket, rule, before_ms)
         if bucket.status:
-            versions = await self._expire_old(bucket, rule, now_ms, before_ms)
+            versions = await self._expire_noncurrent(bucket, rule, now_ms, before_ms)
         if rule.upload_days:
-            uploads = await self._abort(bucket, rule, now_ms - rule.upload_days * _DAY_MS)
+            uploads = await self._abort_uploads(bucket, rule, now_ms - rule.upload_days * _DAY_MS)
         return Done(objects, versions, uploads)
 
     async def _expire(self, bucket: Bucket, rule: Rule, before_ms: int) -> int:
         count, after = 0, ""
         while True:
-            level = await self._listings.level(bucket.name, rule.prefix, "", after, 1000)
-            for entry in level.items.values():
+            page = await self._listings.level(bucket.name, rule.prefix, "", after, 1000)
+            for entry in page.items.values():
                 if entry is not None and 0 <= entry.log_ms <= before_ms and rule.fits(entry):
                     count += await self._remove(entry)
-            after = level.last
+            after = page.last
             if not after:
                 return count
 
@@ -163,27 +178,28 @@ class Lifecycle:
             return False
         return True
 
-    async def _expire_old(self, bucket: Bucket, rule: Rule, now_ms: int, before_ms: int) -> int:
-        """Delete versions that were replaced long ago, and removals that have no older versions any more.
+    async def _expire_noncurrent(self, bucket: Bucket, rule: Rule, now_ms: int, before_ms: int) -> int:
+        """Delete expired noncurrent versions, and delete markers that have no older versions left. Return their number.
 
-        A rule for objects also deletes such removals, if they are as old as it says ("Expiring objects" in the user
-        guide of S3), unless it is for certain tags, which removals do not have. `before_ms`: when objects are so old.
+        As in S3 ("Expiring objects" in the user guide), a rule that expires objects also deletes such markers once they
+        reach the same age, unless it filters by tags, which markers do not have. `before_ms` is the log time up to
+        which objects have expired, or negative if none have.
         """
-        removals_ms = -1 if rule.tags else before_ms
+        markers_ms = -1 if rule.tags else before_ms
         has_versions = bool(rule.old_days or rule.kept)
         count = 0
         for removed in (False, True):
             after = ""
-            while has_versions or (removed and (rule.lone_markers or removals_ms >= 0)):
-                level = await self._listings.level(bucket.name, rule.prefix, "", after, 1000, removed=removed)
-                for key in level.items:
-                    count += await self._expire_history(bucket, key, rule, now_ms, removals_ms)
-                after = level.last
+            while has_versions or (removed and (rule.lone_markers or markers_ms >= 0)):
+                page = await self._listings.level(bucket.name, rule.prefix, "", after, 1000, removed=removed)
+                for key in page.items:
+                    count += await self._expire_history(bucket, key, rule, now_ms, markers_ms)
+                after = page.last
                 if not after:
                     break
         return count
 
-    async def _expire_history(self, bucket: Bucket, key: str, rule: Rule, now_ms: int, removals_ms: int) -> int:
+    async def _expire_history(self, bucket: Bucket, key: str, rule: Rule, now_ms: int, markers_ms: int) -> int:
         shown = await self._listings.shown_versions(bucket, key)
         due = [
             entry
@@ -191,14 +207,14 @@ class Lifecycle:
             if (rule.old_days or rule.kept) and at >= rule.kept
             if 0 <= shown[at].log_ms <= now_ms - rule.old_days * _DAY_MS and rule.fits(entry)
         ]
-        count = await self._forget(bucket, due)
-        if shown and shown[0].removed and (rule.lone_markers or 0 <= shown[0].log_ms <= removals_ms):
+        count = await self._delete_versions(bucket, due)
+        if shown and shown[0].removed and (rule.lone_markers or 0 <= shown[0].log_ms <= markers_ms):
             left = (await self._client.page_history(shown[0].key, limit=2)).entries
-            if [entry.version for entry in left] == [shown[0].version]:  # it uncovers nothing, hidden versions included
-                count += await self._forget(bucket, left)
+            if [entry.version for entry in left] == [shown[0].version]:  # no hidden version would reappear
+                count += await self._delete_versions(bucket, left)
         return count
 
-    async def _forget(self, bucket: Bucket, entries: Sequence[KeyEntry]) -> int:
+    async def _delete_versions(self, bucket: Bucket, entries: Sequence[KeyEntry]) -> int:
         count = 0
         for entry in entries:
             try:
@@ -210,7 +226,7 @@ class Lifecycle:
             count += 1
         return count
 
-    async def _abort(self, bucket: Bucket, rule: Rule, before_ms: int) -> int:
+    async def _abort_uploads(self, bucket: Bucket, rule: Rule, before_ms: int) -> int:
         count, after = 0, ""
         while True:
             page = await page_of(self._client, uploads_into(bucket.name), "/", after=after)
@@ -220,7 +236,7 @@ class Lifecycle:
                 try:
                     begun = (await self._client.stat(f"{folder}00000", holders=False)).entry
                 except KeyNotFound:
-                    continue  # completed meanwhile
+                    continue  # the upload was completed after the listing
                 if 0 <= begun.log_ms <= before_ms and begun.attributes.get("dfs-key", "").startswith(rule.prefix):
                     await self._client.remove(folder.rstrip("/"), prefix=True, purge=True)
                     count += 1

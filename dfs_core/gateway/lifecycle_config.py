@@ -1,4 +1,4 @@
-"""The lifecycle rules that a client sets for a bucket."""
+"""Parse and validate the lifecycle configuration of a bucket."""
 
 from __future__ import annotations
 
@@ -13,19 +13,24 @@ from dfs_core.gateway.tags import tags_of
 _RULES_MAX = 100
 _PARTS = {"ID", "Status", "Prefix", "Filter", "Expiration", "NoncurrentVersionExpiration"} | {
     "AbortIncompleteMultipartUpload",
-    "Transition",  # refused with another text
+    "Transition",  # transitions are rejected later, with a more specific message
     "NoncurrentVersionTransition",
 }
 _FILTERS = {"And", "Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"}
 
 
 class Rule(NamedTuple):
-    """For objects that begin with `prefix` and `fits` names. Ages are in days; 0: not at all.
+    """One lifecycle rule. It applies to objects under `prefix` for which `matches` is true.
 
-    `days`: of objects. `date_ms`: when objects of any age expire, in milliseconds since 1970. `old_days`: since a
-    version was replaced, except for the newest `kept` of them; `kept` alone counts versions of any age, as in MinIO
-    (`internal/bucket/lifecycle/noncurrentversion.go`). `lone_markers`: delete removals without older versions.
-    `upload_days`: of unfinished uploads.
+    Ages are in days, and 0 disables an action.
+
+    - `days` is the age at which objects expire.
+    - `date_ms` is the time at which objects of any age expire, in milliseconds since 1970.
+    - `noncurrent_days` is how long a version is kept after it was replaced. The newest `noncurrent_kept` versions are
+      exempt. If only `noncurrent_kept` is set, the other versions expire at any age, as in MinIO
+      (`internal/bucket/lifecycle/noncurrentversion.go`).
+    - `expire_markers` deletes the delete markers that have no older versions.
+    - `upload_days` is the age at which incomplete multipart uploads are aborted.
     """
 
     prefix: str
@@ -40,20 +45,23 @@ class Rule(NamedTuple):
     date_ms: int = 0
 
     def fits(self, entry: KeyEntry) -> bool:
-        """Whether the version has the tags and the size that the rule is for."""
+        """Return whether a version passes the rule's tag and size filters."""
         return self.above < entry.size < self.below and self.tags <= tags_of(entry.attributes).items()
 
 
 def read_lifecycle(document: Element) -> list[Rule]:
-    """The enabled rules. S3Error: one is malformed, or cannot be carried out."""
+    """Parse a LifecycleConfiguration and return its enabled rules. Rules without an ID get one in `document`.
+
+    Raises S3Error if a rule is malformed or not supported.
+    """
     rules = document.all("Rule")
     if not 0 < len(rules) <= _RULES_MAX:
-        raise S3Error("MalformedXML", f"A lifecycle configuration has 1 to {_RULES_MAX} rules")
+        raise S3Error("MalformedXML", f"A lifecycle configuration must have 1 to {_RULES_MAX} rules")
     ids = [rule.get("ID") for rule in rules if rule.get("ID")]
     if len(set(ids)) != len(ids) or any(len(id_) > 255 for id_ in ids):
-        raise S3Error("InvalidArgument", "The id of a rule is unique and has at most 255 characters")
+        raise S3Error("InvalidArgument", "The ID of a rule must be unique and at most 255 characters long")
     for number, rule in enumerate(rules, 1):
-        if not rule.get("ID"):  # clients expect one
+        if not rule.get("ID"):  # clients expect every rule to have an ID
             id_ = Element("ID")
             id_.text = f"rule-{number}"
             rule.inner = [id_, *(each for each in rule.inner if each.name != "ID")]
@@ -62,9 +70,10 @@ def read_lifecycle(document: Element) -> list[Rule]:
 
 
 def check_lifecycle(document: Element) -> None:
-    """S3Error: a rule is malformed, or has a part that would not be carried out.
+    """Validate a new LifecycleConfiguration. Raises S3Error if a rule is malformed or has an unsupported element.
 
-    Rules that older releases have accepted may have such parts, and are carried out without them.
+    This is stricter than `read_lifecycle`, which ignores unknown elements of a rule because older releases accepted and
+    stored them.
     """
     if others := {part.name for rule in document.all("Rule") for part in rule.inner} - _PARTS:
         raise not_offered(f"A lifecycle rule with {', '.join(sorted(others))}")
@@ -73,12 +82,12 @@ def check_lifecycle(document: Element) -> None:
 
 def _read_rule(rule: Element) -> Rule:
     if rule.get("Status") not in ("Enabled", "Disabled"):
-        raise S3Error("MalformedXML", "The status of a rule is Enabled or Disabled")
+        raise S3Error("MalformedXML", "The status of a rule must be Enabled or Disabled")
     dates = [_midnight_ms(date.text) for part in rule.inner for date in part.all("Date")]
     if rule.all("Transition") or rule.all("NoncurrentVersionTransition"):
         raise not_offered("A transition to another storage class")
     expiration = _part(rule, "Expiration", {"Days", "Date", "ExpiredObjectDeleteMarker"})
-    old = _part(rule, "NoncurrentVersionExpiration", {"NoncurrentDays", "NewerNoncurrentVersions"})
+    noncurrent = _part(rule, "NoncurrentVersionExpiration", {"NoncurrentDays", "NewerNoncurrentVersions"})
     upload = _part(rule, "AbortIncompleteMultipartUpload", {"DaysAfterInitiation"})
     filters = [rule, *rule.all("Filter")]
     filters += [both for each in filters for both in each.all("And")]
@@ -86,11 +95,11 @@ def _read_rule(rule: Element) -> Rule:
         raise not_offered(f"A filter by {', '.join(sorted(others))}")
     found = Element("And")
     found.inner = [part for each in filters for part in each.inner]
-    made = Rule(
+    parsed = Rule(
         _prefix(found),
         _days(expiration, "Days"),
-        _days(old, "NoncurrentDays"),
-        _days(old, "NewerNoncurrentVersions"),
+        _days(noncurrent, "NoncurrentDays"),
+        _days(noncurrent, "NewerNoncurrentVersions"),
         expiration.get("ExpiredObjectDeleteMarker") == "true",
         _days(upload, "DaysAfterInitiation"),
         frozenset((tag.get("Key"), tag.get("Value")) for tag in found.all("Tag")),
@@ -98,13 +107,15 @@ def _read_rule(rule: Element) -> Rule:
         int(_number(found, "ObjectSizeLessThan", str(2**63))),
         dates[0] if dates else 0,
     )
-    if made.days and made.date_ms:
-        raise S3Error("MalformedXML", "An expiration has either 'Days' or a 'Date'")
-    if made.tags and (made.lone_markers or made.upload_days):
-        raise S3Error("InvalidRequest", "Neither delete markers nor unfinished uploads have tags")
-    if not (made.days or made.date_ms or made.old_days or made.kept or made.lone_markers or made.upload_days):
+    if parsed.days and parsed.date_ms:
+        raise S3Error("MalformedXML", "An expiration cannot have both 'Days' and 'Date'")
+    if parsed.tags and (parsed.lone_markers or parsed.upload_days):
+        raise S3Error("InvalidRequest", "A tag filter cannot apply to delete markers or incomplete multipart uploads")
+    if not (
+        parsed.days or parsed.date_ms or parsed.old_days or parsed.kept or parsed.lone_markers or parsed.upload_days
+    ):
         raise S3Error("InvalidRequest", "At least one action needs to be specified in a rule")
-    return made
+    return parsed
 
 
 def _midnight_ms(text: str) -> int:
@@ -112,7 +123,7 @@ def _midnight_ms(text: str) -> int:
         date = datetime.fromisoformat(text)
         date = date.replace(tzinfo=date.tzinfo or UTC).astimezone(UTC)
     except (ValueError, OverflowError):
-        raise S3Error("MalformedXML", f"{text[:50]!r} is no date") from None
+        raise S3Error("MalformedXML", f"{text[:50]!r} is not a valid date") from None
     if date.time() != time() or date.year < 1970:
         raise S3Error("InvalidArgument", "'Date' must be at midnight GMT")
     return int(date.timestamp() * 1000)
@@ -144,8 +155,8 @@ def _number(element: Element, name: str, default: str) -> str:
 
 
 def _prefix(filters: Element) -> str:
-    """The one that the rule or its filter names. Some clients write both, and one of them is empty."""
+    """Return the prefix that a rule or its filter specifies. Some clients send both, with one of them empty."""
     found = {prefix.text for prefix in filters.all("Prefix")} - {""}
     if len(found) > 1:
-        raise S3Error("MalformedXML", "A rule has one prefix")
+        raise S3Error("MalformedXML", "A rule can have only one prefix")
     return found.pop() if found else ""

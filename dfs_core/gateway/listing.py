@@ -1,8 +1,8 @@
-"""Listings of a bucket: objects, and versions.
+"""List the objects and the object versions of a bucket.
 
-The store sorts by its own keys. That is the order of S3 except for `dir/`, `dir/.` and `dir/..`, which the store spells
-in another way: they come first in S3, and somewhere among the others in the store. So when a page ends behind their
-place, they are looked up.
+A node lists in the order of dfs keys. This matches S3's order except for `dir/`, `dir/.` and `dir/..`, which are
+escaped (`key_mapping.py`): S3 sorts them first in their folder, while their dfs keys sort among the others. So when a
+page ends past their S3 position, they are looked up separately.
 """
 
 from __future__ import annotations
@@ -24,13 +24,16 @@ from dfs_core.gateway.s3_xml import Value, Written, text
 from dfs_core.model.s3_versioning import visible
 
 _ITEMS_MAX = 1000
-_HISTORIES_AT_ONCE = 16
-_ADDED = set(f"/.{FOLDER_PART}")  # the characters that a key in the store may have besides those of the S3 key
+_HISTORY_CONCURRENCY = 16
+_ESCAPE_CHARS = set(f"/.{FOLDER_PART}")  # the characters that escaping can add to an S3 key
 _OWNER = f"<Owner><ID>{text(str(OWNER['ID']))}</ID></Owner>"  # as in S3, without the display name
 
 
 class Level(NamedTuple):
-    """What one page lists, by S3 key. A value of None is a common prefix. `more`: the last key is not the end."""
+    """One page of a bucket listing.
+
+    `items` maps each S3 key to its entry, or to None if it is a common prefix. `more` is true if the page is truncated.
+    """
 
     items: dict[str, KeyEntry | None]
     more: bool
@@ -41,95 +44,109 @@ class Level(NamedTuple):
 
 
 class Listings:
+    """Handles the S3 operations that list a bucket's objects and object versions."""
+
     def __init__(self, client: Client, buckets: Buckets) -> None:
         self._client, self._buckets = client, buckets
 
     async def objects(self, request: S3Request) -> S3Response:
-        """GET /bucket"""
+        """Handle ListObjects and ListObjectsV2 (GET /bucket)."""
         bucket = await self._buckets.get(request.bucket)
         query = request.query
         prefix, delimiter = query.get("prefix", ""), query.get("delimiter", "")
         limit = request.number("max-keys", _ITEMS_MAX, _ITEMS_MAX)
-        second = query.get("list-type") == "2"
+        is_v2 = query.get("list-type") == "2"
         token = query.get("continuation-token", "")
-        marker = query.get("start-after" if second else "marker", "")
-        level = await self.level(bucket.name, prefix, delimiter, _opened(token) if token else marker, limit)
-        spelled = _spelling(query)
-        owner = not second or query.get("fetch-owner") == "true"
+        marker = query.get("start-after" if is_v2 else "marker", "")
+        page = await self.level(bucket.name, prefix, delimiter, _decode_token(token) if token else marker, limit)
+        encode = _key_encoder(query)
+        owner = not is_v2 or query.get("fetch-owner") == "true"
         contents: list[Value] = [
-            _object(spelled(key), entry, owner=owner) for key, entry in level.items.items() if entry is not None
+            _object(encode(key), entry, owner=owner) for key, entry in page.items.items() if entry is not None
         ]
         value: dict[str, Value] = {"Name": bucket.name, "MaxKeys": limit}
-        # Clients decode the prefix of the second version only.
-        value["Prefix"] = spelled(prefix) if second or (not prefix.isprintable() and prefix != "\n") else prefix
+        # Clients URL-decode the prefix only in ListObjectsV2 responses.
+        value["Prefix"] = encode(prefix) if is_v2 or (not prefix.isprintable() and prefix != "\n") else prefix
         if delimiter:
-            value["Delimiter"] = spelled(delimiter)
+            value["Delimiter"] = encode(delimiter)
         if "encoding-type" in query:
             value["EncodingType"] = "url"
-        value["IsTruncated"] = level.more
-        if second:
-            value["KeyCount"] = len(level.items)
+        value["IsTruncated"] = page.more
+        if is_v2:
+            value["KeyCount"] = len(page.items)
             if marker:
-                value["StartAfter"] = spelled(marker)
+                value["StartAfter"] = encode(marker)
             if "continuation-token" in query:
                 value["ContinuationToken"] = token
-            if level.more:
-                value["NextContinuationToken"] = _sealed(level.last)
+            if page.more:
+                value["NextContinuationToken"] = _encode_token(page.last)
         else:
-            value["Marker"] = spelled(marker)
-            if level.more and delimiter:
-                value["NextMarker"] = spelled(level.last)
+            value["Marker"] = encode(marker)
+            if page.more and delimiter:
+                value["NextMarker"] = encode(page.last)
         value["Contents"] = contents
-        value["CommonPrefixes"] = [{"Prefix": spelled(key)} for key, entry in level.items.items() if entry is None]
+        value["CommonPrefixes"] = [{"Prefix": encode(key)} for key, entry in page.items.items() if entry is None]
         return S3Response.document("ListBucketResult", value)
 
     async def level(
         self, bucket: str, prefix: str, delimiter: str, after: str, limit: int, *, removed: bool = False
     ) -> Level:
-        """Up to `limit` objects and common prefixes behind `after`."""
+        """Return up to `limit` objects and common prefixes that sort after the S3 key `after`.
+
+        With `removed`, list the deleted keys instead of the current ones.
+        """
         if not limit:
             return Level({}, False)
         items: dict[str, KeyEntry | None] = {}
         at = "" if after <= prefix else _position(bucket, after)
         while True:
-            found, at = await self._page(bucket, prefix, delimiter, at, limit, removed)
+            found, at = await self._fetch_page(bucket, prefix, delimiter, at, limit, removed)
             items |= {key: entry for key, entry in found.items() if key and key.startswith(prefix) and key > after}
             if not at or len(items) > limit:
                 break
         ordered = sorted(items)
         return Level({key: items[key] for key in ordered[:limit]}, len(ordered) > limit)
 
-    async def _page(
+    async def _fetch_page(
         self, bucket: str, prefix: str, delimiter: str, at: str, limit: int, removed: bool
     ) -> tuple[dict[str, KeyEntry | None], str]:
-        """What S3 lists behind the key `at` of the store, by S3 key, and where the next page begins.
+        """Fetch one page from the node, starting after the dfs key `at`.
 
-        The store divides its own keys. If the delimiter may be in what only their spelling adds, they are divided here.
+        Returns the items by S3 key, and the dfs key after which the next page starts ("" at the end). The node groups
+        dfs keys by the delimiter, unless the delimiter has a character that escaping can add; then they are grouped
+        here.
         """
         start = f"{bucket}/{store_prefix(prefix)}"
-        alike = delimiter == "/" or not set(delimiter) & _ADDED
+        node_groups = delimiter == "/" or not set(delimiter) & _ESCAPE_CHARS
         page = await page_of(
-            self._client, start, delimiter if alike else "", after=at, limit=limit + 1, removed=removed, above=True
+            self._client,
+            start,
+            delimiter if node_groups else "",
+            after=at,
+            limit=limit + 1,
+            removed=removed,
+            above=True,
         )
         found: dict[str, KeyEntry | None] = {}
         group = ""
         for entry in page.entries:
             key = object_key(entry.key)
-            end = -1 if alike else key.find(delimiter, len(prefix))
+            end = -1 if node_groups else key.find(delimiter, len(prefix))
             group = key[: end + len(delimiter)] if end >= 0 else ""
             found[group or key] = None if group else entry
         found |= {object_key(f"{folder}x")[:-1]: None for folder in page.folders}
         if page.after:
-            found |= await self._entries_above(bucket, page, prefix, delimiter, found.keys(), removed)
-        if page.after and group.rpartition("/")[2].strip("."):  # the rest of it needs no listing
+            found |= await self._out_of_order_entries(bucket, page, prefix, delimiter, found.keys(), removed)
+        if page.after and group.rpartition("/")[2].strip("."):  # skip the remaining keys of this common prefix
             return found, f"{bucket}/{store_prefix(group)}\U0010ffff"
         return found, page.after
 
-    async def _entries_above(
+    async def _out_of_order_entries(
         self, bucket: str, page: LevelPage, prefix: str, delimiter: str, known: Collection[str], removed: bool
     ) -> dict[str, KeyEntry | None]:
-        """The entries that S3 has before the last key of a page, and the store further behind: those of its folders,
-        and of dots.
+        """Return the entries that S3 sorts before the last key of `page`, but that the node would list on a later page.
+
+        These are the entries of that key's parent folders, and keys whose last component is "." or "..".
         """
         last = object_key(page.after)
         wanted = [
@@ -141,39 +158,39 @@ class Listings:
             and not (delimiter and delimiter in key[len(prefix) :])
         ]
         above = {object_key(entry.key): entry for entry in page.above or ()}
-        # Of removed keys and from an older node, the page has none above.
-        asked = wanted if page.above is None else [key for key in wanted if not key.endswith("/")]
+        # `page.above` is None in listings of deleted keys, and if the node runs an older release.
+        to_look_up = wanted if page.above is None else [key for key in wanted if not key.endswith("/")]
 
-        async def look(key: str) -> KeyEntry | None:
+        async def look_up(key: str) -> KeyEntry | None:
             try:
                 page = await self._client.page_history(store_key(bucket, key), limit=1, hashes=True)
             except KeyNotFound:
                 return None
             return next((entry for entry in page.entries if entry.removed == removed), None)
 
-        looked = zip(asked, await asyncio.gather(*map(look, asked)), strict=True)
-        return {**{key: above[key] for key in wanted if key in above}, **{key: one for key, one in looked if one}}
+        looked_up = zip(to_look_up, await asyncio.gather(*map(look_up, to_look_up)), strict=True)
+        return {**{key: above[key] for key in wanted if key in above}, **{key: one for key, one in looked_up if one}}
 
     # -- versions
 
     async def versions(self, request: S3Request) -> S3Response:
-        """GET /bucket?versions"""
+        """Handle ListObjectVersions (GET /bucket?versions)."""
         bucket = await self._buckets.get(request.bucket)
         query = request.query
         prefix, delimiter = query.get("prefix", ""), query.get("delimiter", "")
         key_marker, id_marker = query.get("key-marker", ""), query.get("version-id-marker", "")
         limit = request.number("max-keys", _ITEMS_MAX, _ITEMS_MAX)
-        spelled = _spelling(query)
-        listed: list[tuple[str, KeyEntry | None, bool]] = []  # key, version, whether it is the newest
-        if id_marker and limit and key_marker.startswith(prefix):  # whoever may list `prefix` sees nothing else
-            listed += await self._behind(bucket, key_marker, id_marker)
+        encode = _key_encoder(query)
+        listed: list[tuple[str, KeyEntry | None, bool]] = []  # (key, version, whether it is the newest)
+        if id_marker and limit and key_marker.startswith(prefix):  # the request is authorized only for `prefix`
+            listed += await self._versions_after(bucket, key_marker, id_marker)
         more, after = bool(limit), key_marker
         while more and len(listed) <= limit:
             keys, more = await self._keys_with_versions(bucket, prefix, delimiter, after, limit)
-            for start in range(0, len(keys), _HISTORIES_AT_ONCE):
-                some = keys[start : start + _HISTORIES_AT_ONCE]
+            for start in range(0, len(keys), _HISTORY_CONCURRENCY):
+                some = keys[start : start + _HISTORY_CONCURRENCY]
                 for (key, _), found in zip(
-                    some, await asyncio.gather(*(self._shown(bucket, *one) for one in some)), strict=True
+                    some, await asyncio.gather(*(self._visible(bucket, *one) for one in some)), strict=True
                 ):
                     listed += [(key, entry, not number) for number, entry in enumerate(found)]
                 if len(listed) > limit:
@@ -181,52 +198,58 @@ class Listings:
             after = keys[-1][0] if keys else after
         value: dict[str, Value] = {
             "Name": bucket.name,
-            "Prefix": spelled(prefix),
-            "KeyMarker": spelled(key_marker),
+            "Prefix": encode(prefix),
+            "KeyMarker": encode(key_marker),
             "VersionIdMarker": id_marker,
             "MaxKeys": limit,
             "IsTruncated": len(listed) > limit,
         }
         if delimiter:
-            value["Delimiter"] = spelled(delimiter)
+            value["Delimiter"] = encode(delimiter)
         if "encoding-type" in query:
             value["EncodingType"] = "url"
         if len(listed) > limit:
             key, entry, _ = listed[limit - 1]
-            value["NextKeyMarker"] = spelled(key)
+            value["NextKeyMarker"] = encode(key)
             value["NextVersionIdMarker"] = str(entry.version) if entry else ""  # of a version "null", too
         versions: list[Value] = []
-        removals: list[Value] = []
+        markers: list[Value] = []
         for key, entry, newest in listed[:limit]:
             if entry is not None:
-                (removals if entry.removed else versions).append(_version(bucket, spelled(key), entry, newest=newest))
-        value["Version"], value["DeleteMarker"] = versions, removals
-        value["CommonPrefixes"] = [{"Prefix": spelled(key)} for key, entry, _ in listed[:limit] if entry is None]
+                (markers if entry.removed else versions).append(_version(bucket, encode(key), entry, newest=newest))
+        value["Version"], value["DeleteMarker"] = versions, markers
+        value["CommonPrefixes"] = [{"Prefix": encode(key)} for key, entry, _ in listed[:limit] if entry is None]
         return S3Response.document("ListVersionsResult", value)
 
     async def _keys_with_versions(
         self, bucket: Bucket, prefix: str, delimiter: str, after: str, limit: int
     ) -> tuple[list[tuple[str, KeyEntry | None]], bool]:
-        """Current and removed keys, up to where both lists go; whether there are more."""
-        levels = [await self.level(bucket.name, prefix, delimiter, after, limit)]
+        """Return the next current and deleted keys in order, and whether more follow.
+
+        The two kinds are listed separately, so the result stops at the end of the truncated listing that ends first.
+        """
+        pages = [await self.level(bucket.name, prefix, delimiter, after, limit)]
         if bucket.status:
-            levels.append(await self.level(bucket.name, prefix, delimiter, after, limit, removed=True))
-        ends = [level.last for level in levels if level.more]
+            pages.append(await self.level(bucket.name, prefix, delimiter, after, limit, removed=True))
+        ends = [page.last for page in pages if page.more]
         merged: dict[str, KeyEntry | None] = {}
-        for level in levels:
-            merged |= level.items
+        for page in pages:
+            merged |= page.items
         ordered = sorted(merged)
         shown = [key for key in ordered if not ends or key <= min(ends)]
         return [(key, merged[key]) for key in shown], bool(ends)
 
-    async def _shown(self, bucket: Bucket, key: str, entry: KeyEntry | None) -> list[KeyEntry | None]:
-        """The versions of a key that S3 shows, newest first; None stands for a common prefix."""
+    async def _visible(self, bucket: Bucket, key: str, entry: KeyEntry | None) -> list[KeyEntry | None]:
+        """Return the versions of a key that are visible through S3, newest first, or [None] for a common prefix."""
         if entry is None or not bucket.status:
             return [entry]
         return list(await self.shown_versions(bucket, key))
 
     async def shown_versions(self, bucket: Bucket, key: str) -> list[KeyEntry]:
-        """Those with an id of their own, and the newest of those without."""
+        """Return the versions of a key that are visible through S3, newest first.
+
+        These are the versions that have a version id, and the newest of the others (the null version).
+        """
         entries: list[KeyEntry] = []
         before = 0
         while True:
@@ -241,10 +264,10 @@ class Listings:
         numbers = visible(bucket.spans, [(entry.version, entry.removed) for entry in entries])
         return [entry for entry in entries if entry.version in numbers]
 
-    async def _behind(self, bucket: Bucket, key: str, marker: str) -> list[tuple[str, KeyEntry | None, bool]]:
-        """The versions of the key that the last page ended in, behind the one it ended with."""
+    async def _versions_after(self, bucket: Bucket, key: str, marker: str) -> list[tuple[str, KeyEntry | None, bool]]:
+        """Return the versions of `key` that follow the version id `marker`, at which the previous page ended."""
         shown = await self.shown_versions(bucket, key)
-        if marker.isascii() and marker.isdigit():  # the client may have deleted the version of this number
+        if marker.isascii() and marker.isdigit():  # compare numbers: the client may have deleted that version
             left = [entry for entry in shown if entry.version < int(marker)]
         else:
             ids = [bucket.id_of(entry.version) for entry in shown]
@@ -265,35 +288,35 @@ def _object(key: str, entry: KeyEntry, *, owner: bool) -> Written:
 
 
 def _version(bucket: Bucket, key: str, entry: KeyEntry, *, newest: bool) -> Value:
-    facts: dict[str, Value] = {
+    fields: dict[str, Value] = {
         "Key": key,
         "VersionId": bucket.id_of(entry.version) if bucket.status else NULL,
         "IsLatest": newest,
         "LastModified": timestamp(modified_ms(entry)),
     }
     if not entry.removed:
-        facts |= {"ETag": etag_of(entry), "Size": entry.size, "StorageClass": listed_class(entry)}
-    return {**facts, "Owner": OWNER}
+        fields |= {"ETag": etag_of(entry), "Size": entry.size, "StorageClass": listed_class(entry)}
+    return {**fields, "Owner": OWNER}
 
 
 def _position(bucket: str, after: str) -> str:
-    """Where a listing behind this S3 key begins in the store."""
+    """Return the dfs key after which a listing resumes, given the S3 key `after`."""
     return f"{bucket}/{store_prefix(after)}" if sorts_elsewhere(after) else store_key(bucket, after)
 
 
-def _spelling(query: Mapping[str, str]) -> Callable[[str], str]:
-    """How keys are written in the answer."""
+def _key_encoder(query: Mapping[str, str]) -> Callable[[str], str]:
+    """Return the function that encodes keys in a listing, as selected by the `encoding-type` parameter."""
     encoding = query.get("encoding-type", "")
     if encoding not in ("", "url"):
         raise S3Error("InvalidArgument", "Invalid Encoding Method specified in Request")
     return (lambda key: quote(key, safe="/")) if encoding else str
 
 
-def _sealed(key: str) -> str:
+def _encode_token(key: str) -> str:
     return urlsafe_b64encode(key.encode("utf-8", "surrogatepass")).decode()
 
 
-def _opened(token: str) -> str:
+def _decode_token(token: str) -> str:
     try:
         return urlsafe_b64decode(token.encode()).decode("utf-8", "surrogatepass")
     except ValueError:

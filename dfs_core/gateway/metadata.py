@@ -1,8 +1,8 @@
-"""What is known of an object besides its bytes: the attributes of its version, and the headers made of them.
+"""Object metadata: convert between S3 headers and the attributes of a version, and evaluate conditions and ranges.
 
-Attributes are named as the headers of S3 are: `content-type`, `x-amz-meta-…`, `x-amz-checksum-…`. `etag` is the MD5 in
-hex; a version without it (a large one, or one that the shell stored) has a tag made of its BLAKE3. Attributes that
-begin with `dfs-` are never sent.
+Attributes are named like the S3 headers: `content-type`, `x-amz-meta-…`, `x-amz-checksum-…`. `etag` is the MD5 in hex.
+A version without it (a large one, or one that was not uploaded through S3) gets an ETag derived from its BLAKE3 hash.
+Attributes that start with `dfs-` are internal and are never sent to clients.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from dfs_core.gateway.errors import S3Error, not_offered
 from dfs_core.gateway.tags import TAGGING, tagging_of
 
 META = "x-amz-meta-"
-MD5_BYTES_MAX = 8 * 1024 * 1024  # above, clients of S3 get one only if they send it
-UPLOAD = "dfs-upload"  # the id of the upload in parts that made the object
-COPIED = "dfs-copied"  # whether it was made by copying another one
-PART_DIGESTS = "dfs-part-digests"  # the checksums of an upload's parts, if they are few: listings carry them, too
+MD5_BYTES_MAX = 8 * 1024 * 1024  # a larger PutObject gets an MD5 ETag only if the client sends the MD5
+UPLOAD = "dfs-upload"  # the id of the multipart upload that created the object
+COPIED = "dfs-copied"  # set if CopyObject created the object
+PART_DIGESTS = "dfs-part-digests"  # the parts' checksums; kept only if short, since listings carry attributes too
 PART_DIGESTS_BYTES_MAX = 768
-MODIFIED = "dfs-modified"  # when an imported object was last changed in the service that it comes from: ms since 1970
+MODIFIED = "dfs-modified"  # Last-Modified of an imported object in its source service, in ms since 1970
 _META_BYTES_MAX = 2048
 _SECOND_NS = 1_000_000_000
 _TIME_NS_MAX = 2**63 - 1  # about the year 2262
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _WORD = re.compile(r"=\?([^?\s]+)\?([bBqQ])\?([^?\s]*)\?=")  # RFC 2047
-_WORDS = re.compile(rf"{_WORD.pattern}(?:\s+{_WORD.pattern})*")  # spaces between two of them mean nothing
+_WORDS = re.compile(rf"{_WORD.pattern}(?:\s+{_WORD.pattern})*")  # whitespace between encoded words is ignored
 _FILE_NAME = re.compile(r'filename=(?:"((?:[^"\\]|\\.)*)"|([^;\s]+))')
 _HEADER_NAME = re.compile(r"[!#$%&'*+.^_`|~0-9a-z-]+")
 KEPT = ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires")
@@ -52,47 +52,49 @@ _CLASSES = {
     "GLACIER_IR",
     "DEEP_ARCHIVE",
 }
-ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")  # elsewhere, their objects are restored before they are read
+ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")  # in AWS, such objects must be restored before they can be read
 _RESTORED = 'ongoing-request="false", expiry-date="Fri, 01 Jan 2100 00:00:00 GMT"'
 _REDIRECT = "x-amz-website-redirect-location"
-_NOTED = (_CLASS, "x-amz-server-side-encryption", _REDIRECT)  # kept and returned, without effect
-ACL = "dfs-acl"  # one of these, if the client said it; only for a bucket, PUBLIC_WRITE allows more than PUBLIC_READ
-_REFUSED: dict[str, set[str]] = {  # header: the only values that change nothing
+_STORED_ONLY = (_CLASS, "x-amz-server-side-encryption", _REDIRECT)  # stored and returned, but have no effect
+ACL = "dfs-acl"  # the canned ACL, if the client set one; on an object, PUBLIC_WRITE allows no more than PUBLIC_READ
+_ACCEPTED_VALUES: dict[str, set[str]] = {  # header -> the values that are accepted; all others are rejected
     "x-amz-acl": set(HARMLESS),
-    "x-amz-server-side-encryption": {"AES256"},  # as all objects are
+    "x-amz-server-side-encryption": {"AES256"},  # all objects are encrypted anyway
     "x-amz-server-side-encryption-customer-algorithm": set(),
     "x-amz-copy-source-server-side-encryption-customer-algorithm": set(),
     "x-amz-write-offset-bytes": set(),
-    "x-amz-meta-snowball-auto-extract": {"false"},  # an archive whose files are to become objects
-    **{name: set() for name in GRANTS},  # `with_acl` has replaced those that mean one of the ACLs
+    "x-amz-meta-snowball-auto-extract": {"false"},  # "true" would unpack an archive into objects
+    **{name: set() for name in GRANTS},  # `with_acl` has already replaced the grants that equal a supported ACL
 }
 
 
 _LOCKS = ("x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date", "x-amz-object-lock-legal-hold")
-_HOISTED = {*_REFUSED, *_LOCKS, *_NOTED, TAGGING, "x-amz-metadata-directive", "x-amz-tagging-directive"}
+_HOISTED = {*_ACCEPTED_VALUES, *_LOCKS, *_STORED_ONLY, TAGGING, "x-amz-metadata-directive", "x-amz-tagging-directive"}
 
 
 def hoisted(query: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """What a presigned URL says of the object in its query: SDKs put headers there.
+    """Return the object headers that an SDK has moved ("hoisted") into the query of a presigned URL.
 
-    Checksums are left out: they are of the empty body that the URL was signed with.
+    Checksums are left out, because they were computed over the empty body with which the URL was signed.
     """
     return {name.lower(): value for name, value in query if name.lower().startswith(META) or name.lower() in _HOISTED}
 
 
 def check_offered(headers: Mapping[str, str]) -> None:
-    """S3Error: the headers ask for something that would not be done."""
-    for name, harmless in _REFUSED.items():
+    """Raise S3Error if the headers request an unsupported feature, or an invalid storage class or redirect."""
+    for name, harmless in _ACCEPTED_VALUES.items():
         if name in headers and headers[name] not in harmless:
             raise not_offered(f"{name}: {headers[name]}")
     if headers.get(_CLASS, "STANDARD") not in _CLASSES:
         raise S3Error("InvalidStorageClass", "The storage class you specified is not valid")
     if not headers.get(_REDIRECT, "/").startswith(("/", "http://", "https://")):
-        raise S3Error("InvalidRedirectLocation", "A redirect leads to '/…', 'http://…' or 'https://…'")
+        raise S3Error("InvalidRedirectLocation", "A redirect location must start with '/', 'http://' or 'https://'")
 
 
 def attributes_of(headers: Mapping[str, str]) -> dict[str, str]:
-    """The attributes that a request gives to the object that it makes."""
+    """Return the attributes for a new object, given the request headers. Raises S3Error if its metadata is too
+    large.
+    """
     found = described(headers)
     if sum(len(name) - len(META) + len(text.encode()) for name, text in found.items() if name.startswith(META)) > (
         _META_BYTES_MAX
@@ -102,20 +104,22 @@ def attributes_of(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def described(headers: Mapping[str, str]) -> dict[str, str]:
-    """What headers say of the content of an object, as attributes."""
-    found = {name: _text(headers[name]) for name in KEPT if headers.get(name)}
-    if "content-encoding" in found:  # aws-chunked describes the way here, not the object
+    """Return the content headers, such as Content-Type, and the user metadata in `headers` as attributes."""
+    found = {name: _decode_header(headers[name]) for name in KEPT if headers.get(name)}
+    if "content-encoding" in found:  # aws-chunked describes the transfer, not the object
         codings = [one.strip() for one in found["content-encoding"].split(",")]
         found["content-encoding"] = ", ".join(one for one in codings if one != "aws-chunked")
         if not found["content-encoding"]:
             del found["content-encoding"]
-    return found | {name: decoded_words(_text(text)) for name, text in headers.items() if name.startswith(META)}
+    return found | {
+        name: decoded_words(_decode_header(text)) for name, text in headers.items() if name.startswith(META)
+    }
 
 
 def told(headers: Mapping[str, str]) -> dict[str, str]:
-    """What the answer of another service says of an object, as attributes, as far as this endpoint can keep it."""
+    """Convert another S3 service's response headers for an object to attributes, dropping unsupported values."""
     kept: dict[str, str] = {}
-    for name in headers.keys() & set(_NOTED):
+    for name in headers.keys() & set(_STORED_ONLY):
         with suppress(S3Error):
             check_offered({name: headers[name]})
             kept[name] = headers[name]
@@ -123,8 +127,13 @@ def told(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def choices_of(headers: Mapping[str, str]) -> dict[str, str]:
-    """The attributes that say how an object is kept, and who may read it. A copy does not take them over."""
-    found = {name: _text(headers[name]) for name in _NOTED if headers.get(name, "STANDARD") != "STANDARD"}
+    """Return the attributes for the storage class, encryption, redirect, tags and ACL that `headers` specify.
+
+    Unlike content attributes, these are not inherited through `inherited_attributes` when an object is copied.
+    """
+    found = {
+        name: _decode_header(headers[name]) for name in _STORED_ONLY if headers.get(name, "STANDARD") != "STANDARD"
+    }
     if tags := tagging_of(headers.get(TAGGING, "")):
         found[TAGGING] = tags
     if "x-amz-acl" in headers:
@@ -133,39 +142,42 @@ def choices_of(headers: Mapping[str, str]) -> dict[str, str]:
 
 
 def changes_copy(headers: Mapping[str, str]) -> bool:
-    """Whether a copy differs from its source, so that an object may be copied onto itself."""
+    """Return whether a CopyObject request changes anything, which S3 requires to copy an object onto itself."""
     replaces = any(headers.get(f"x-amz-{what}-directive", "").upper() == "REPLACE" for what in ("metadata", "tagging"))
-    return replaces or any(name in headers for name in _NOTED) or "?versionId=" in headers["x-amz-copy-source"]
+    return replaces or any(name in headers for name in _STORED_ONLY) or "?versionId=" in headers["x-amz-copy-source"]
 
 
 def copied(attributes: Mapping[str, str]) -> dict[str, str]:
-    """The attributes that a copy takes over."""
+    """Return the attributes that a copy inherits from its source object."""
     return {
         name: text
         for name, text in attributes.items()
-        if name not in (*_NOTED, TAGGING) and not name.startswith("dfs-")
+        if name not in (*_STORED_ONLY, TAGGING) and not name.startswith("dfs-")
     }
 
 
 def encryption_of(attributes: Mapping[str, str]) -> dict[str, str]:
-    """The header that some clients wait for after they asked for encryption."""
+    """Return the object's x-amz-server-side-encryption header, or {}. Clients that request encryption may expect it."""
     name = "x-amz-server-side-encryption"
     return {name: attributes[name]} if name in attributes else {}
 
 
 def storage_class(entry: KeyEntry) -> str:
-    """The one that the client named."""
+    """Return the storage class that the client specified for the object, or "STANDARD"."""
     return entry.attributes.get(_CLASS, "STANDARD")
 
 
 def listed_class(entry: KeyEntry) -> str:
-    """The storage class for listings, which cannot say that an archived object is restored: clients would skip it."""
+    """Return the storage class to report in listings, in which archive classes appear as GLACIER_IR.
+
+    Listings cannot show that an archived object is restored, so clients would otherwise skip it.
+    """
     named = storage_class(entry)
     return "GLACIER_IR" if named in ARCHIVES else named
 
 
-def _text(value: str) -> str:
-    """A header as text: UTF-8, or else Latin-1."""
+def _decode_header(value: str) -> str:
+    """Decode the bytes of a header value as UTF-8, falling back to Latin-1."""
     raw = value.encode("utf-8", "surrogateescape")
     try:
         return raw.decode()
@@ -173,11 +185,12 @@ def _text(value: str) -> str:
         return raw.decode("latin-1")
 
 
-def _line(name: str, value: str) -> str:
-    """A text as the header `name` can have it: forms and URLs also carry line ends and other control characters.
+def _encode_header(name: str, value: str) -> str:
+    """Encode `value` so that it is safe to send in the header `name`.
 
-    Clients may refuse an answer with other letters than those of ASCII. S3 encodes them as mail does ("Working with
-    object metadata" in its user guide). Browsers only decode a file name if it is written as in RFC 6266.
+    Control characters, including line breaks, can arrive through forms and URLs, and are replaced by spaces. Clients
+    may reject non-ASCII headers, so such values are encoded according to RFC 2047, as S3 does ("Working with object
+    metadata" in its user guide). File names in Content-Disposition follow RFC 6266, the only form that browsers decode.
     """
     if not value.isprintable():
         value = _CONTROL.sub(" ", value)
@@ -192,7 +205,7 @@ def _extended(name: re.Match[str]) -> str:
 
 
 def decoded_words(value: str) -> str:
-    """A text with its encoded words (RFC 2047) decoded. Those that cannot be decoded stay."""
+    """Decode the RFC 2047 encoded words in `value`. Words that cannot be decoded are left unchanged."""
     return _WORDS.sub(_decoded, value) if "=?" in value else value
 
 
@@ -207,7 +220,7 @@ def _decoded(words: re.Match[str]) -> str:
 
 
 def facts_of_body(body: Body) -> dict[str, str]:
-    """What is known of a body after it was read."""
+    """Return the ETag and checksum attributes of a body that has been read completely."""
     found = {"etag": body.digests["md5"].hex()} if "md5" in body.digests else {}
     if body.checksum:
         found[f"x-amz-checksum-{body.checksum}"] = encoded(body.digests[body.checksum])
@@ -215,8 +228,9 @@ def facts_of_body(body: Body) -> dict[str, str]:
 
 
 def mtime_of(attributes: Mapping[str, str], otherwise_ns: int = 0) -> int:
-    """The modification time that rclone and s3fs send, in nanoseconds; without one `otherwise_ns`, or for 0 the current
-    time.
+    """Return the mtime in nanoseconds from `x-amz-meta-mtime`, which rclone and s3fs send.
+
+    If it is missing or invalid, return `otherwise_ns`, or the current time if that is 0.
     """
     text = attributes.get(f"{META}mtime", "")
     found = re.fullmatch(r"(-?)(\d{1,10})(?:\.(\d{1,9}))?", text)
@@ -227,43 +241,43 @@ def mtime_of(attributes: Mapping[str, str], otherwise_ns: int = 0) -> int:
 
 
 def _mtime_text(mtime_ns: int) -> str:
-    """As rclone writes it."""
+    """Format an mtime as decimal seconds, as rclone does in `x-amz-meta-mtime`."""
     seconds, rest = divmod(abs(mtime_ns), _SECOND_NS)
     return f"{'-' * (mtime_ns < 0)}{seconds}.{rest:09}".rstrip("0").rstrip(".")
 
 
 def etag_of(entry: KeyEntry) -> str:
-    """With its quotes."""
+    """Return the ETag of a version, including its double quotes."""
     return f'"{entry.attributes.get("etag") or opaque_etag(entry.hash)}"'
 
 
 def opaque_etag(content_hash: str) -> str:
-    """A tag that no client takes for an MD5, from the BLAKE3 of the content."""
+    """Derive an ETag from the content's BLAKE3 hash. The suffix "-1" keeps clients from treating it as an MD5."""
     return f"{content_hash[:32]}-1"
 
 
 def modified_ms(entry: KeyEntry) -> int:
-    """When the object was last changed, in milliseconds since 1970."""
+    """Return the Last-Modified time of an object version, in milliseconds since 1970."""
     return int(entry.attributes.get(MODIFIED, entry.stored_ms))
 
 
 def headers_of(entry: KeyEntry, *, checksums: bool) -> dict[str, str]:
-    """The headers that describe a version."""
+    """Return the GetObject and HeadObject response headers that describe a version."""
     headers = {"content-type": "binary/octet-stream", "accept-ranges": "bytes"}
     unnamed = 0
     for name, value in entry.attributes.items():
-        if name.startswith(META) and not _HEADER_NAME.fullmatch(name):  # a form may have sent it
+        if name.startswith(META) and not _HEADER_NAME.fullmatch(name):  # a POST form can send such a name
             unnamed += 1
         elif (
             name in KEPT
-            or name in _NOTED
+            or name in _STORED_ONLY
             or name.startswith(META)
             or (checksums and (name in HEADERS or name == "x-amz-checksum-type"))
         ):
-            headers[name] = _line(name, value)
+            headers[name] = _encode_header(name, value)
     if unnamed:
         headers["x-amz-missing-meta"] = str(unnamed)
-    if entry.mode and not is_folder_key(entry.key):  # the shell stored it; clients find its date here
+    if entry.mode and not is_folder_key(entry.key):  # not uploaded through S3: expose the file's mtime
         headers.setdefault(f"{META}mtime", _mtime_text(entry.mtime_ns))
     if headers.get(_CLASS) in ARCHIVES:
         headers["x-amz-restore"] = _RESTORED
@@ -276,13 +290,13 @@ def headers_of(entry: KeyEntry, *, checksums: bool) -> dict[str, str]:
     return headers
 
 
-@lru_cache(maxsize=1024)  # it takes as long as all other headers together
+@lru_cache(maxsize=1024)  # formatting the date takes as long as all other headers together
 def _http_date(seconds: int) -> str:
     return formatdate(seconds, usegmt=True)
 
 
 def checksum_of_part(entry: KeyEntry, number: int) -> dict[str, str]:
-    """The checksum header of one part, if it was kept. Parts are counted from 1."""
+    """Return the checksum header of part `number` (counted from 1), or {} if the parts' checksums were not kept."""
     for header, name in HEADERS.items():
         if header in entry.attributes and PART_DIGESTS in entry.attributes:
             size = SIZES[name]
@@ -292,21 +306,29 @@ def checksum_of_part(entry: KeyEntry, number: int) -> dict[str, str]:
 
 
 def overridden(query: Mapping[str, str]) -> dict[str, str]:
-    """Headers that a signed request wants for its answer."""
-    return {name: _line(name, _text(query[f"response-{name}"])) for name in KEPT if f"response-{name}" in query}
+    """Return the response headers that a signed request overrides with `response-*` query parameters."""
+    return {
+        name: _encode_header(name, _decode_header(query[f"response-{name}"]))
+        for name in KEPT
+        if f"response-{name}" in query
+    }
 
 
 # -- conditions
 
 
 def matches(wanted: str, etag: str) -> bool:
-    """Whether an If-Match or If-None-Match names this tag."""
+    """Return whether the If-Match or If-None-Match value `wanted` matches `etag`."""
     tags = {one.strip().removeprefix("W/").strip('"') for one in wanted.split(",")}
     return "*" in tags or etag.strip('"') in tags
 
 
 def check_conditions(entry: KeyEntry, headers: Mapping[str, str], prefix: str = "") -> bool:
-    """False: the client has this version already. S3Error: it wants another one. `prefix`: of the headers' names."""
+    """Evaluate the conditional headers (If-Match and others) against a version. Return False for "not modified".
+
+    Raises S3Error (PreconditionFailed) if If-Match or If-Unmodified-Since fails. `prefix` is prepended to the header
+    names, as in "x-amz-copy-source-if-match".
+    """
     etag, stored_s = etag_of(entry), modified_ms(entry) // 1000
     match, none_match = headers.get(f"{prefix}if-match"), headers.get(f"{prefix}if-none-match")
     since = _seconds(headers.get(f"{prefix}if-modified-since", ""))
@@ -335,16 +357,19 @@ def _seconds(text: str) -> float | None:
 
 
 def byte_range(text: str, size: int) -> tuple[int, int] | None:
-    """Start and end of the requested range; None: the whole file. S3Error: the file has none of it."""
+    """Parse a Range header into (start, end), with `end` exclusive. Returns None if the whole object is to be sent.
+
+    Raises S3Error (InvalidRange) if the range contains no byte of an object of `size` bytes.
+    """
     found = re.fullmatch(r"\s*bytes\s*=\s*(\d{0,18})\s*-\s*(\d{0,18})\s*", text)
     if found is None or not (found[1] or found[2]):
-        return None  # several ranges, or none: the whole file answers them
+        return None  # multiple or malformed ranges: send the whole object
     if found[1]:
         start, end = int(found[1]), min(int(found[2]) + 1 if found[2] else size, size)
         if found[2] and int(found[2]) < start:
             return None
     elif not size and int(found[2]):
-        return None  # the last bytes of an empty file are all that it has
+        return None  # a suffix range of an empty object is the whole object
     else:
         start, end = max(size - int(found[2]), 0), size
     if start >= size or start == end:

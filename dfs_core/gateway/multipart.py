@@ -1,12 +1,13 @@
-"""Uploads in parts. Each part is a hidden file; completing makes one version of their chunks and moves no byte.
+"""S3 multipart uploads. Each part is a hidden file, and completion composes their chunks into one version without
+copying data.
 
-The parts of an upload lie in a hidden folder, `‛uploads/BUCKET~ID/00001`. The file `00000` there has no content, but
-the attributes that the object gets. The cluster removes uploads that nobody completes.
+The parts of an upload are in a hidden folder, such as `‛uploads/BUCKET~ID/00001`. The empty file `00000` in that folder
+holds the attributes of the future object. The cluster deletes uploads that are never completed.
 
-A part that is copied from a range of another object is an empty file that names the range, and `from-VERSION` in the
-folder keeps the content that it refers to. Most clients copy an object range by range, from its beginning to its end:
-the result is then composed of the one source, whose hash is known. Otherwise the ranges are stored when the upload is
-completed.
+A part copied from a range of another object is an empty file that records the range, and `from-VERSION` in the same
+folder keeps the source content alive. Most clients copy a whole object in consecutive ranges. The result is then
+composed directly from the source, whose hash is already known. Otherwise the ranges are read and stored again when the
+upload is completed.
 """
 
 from __future__ import annotations
@@ -37,18 +38,22 @@ from dfs_core.gateway.tags import TAGGING
 
 PARTS_MAX = 10_000
 PART_BYTES_MIN = 5 * 1024 * 1024
-_VERSIONS_SEARCHED = 100  # of an object, for the one that an upload has made
+_VERSIONS_SEARCHED = 100  # how many versions of an object are searched for the one that an upload created
 KNOWN_FOR_S = 1.0
-_KNOWN_MAX = 1000
+_CACHED_MAX = 1000
 _BUCKET, _KEY, _ALGORITHM, _KIND = "dfs-bucket", "dfs-key", "dfs-checksum", "dfs-checksum-type"
-_OWN = (_BUCKET, _KEY, _ALGORITHM, _KIND)
-_RANGE = "dfs-range"  # of a copied part: VERSION START END
-_ASKED = "dfs-asked-"  # headers of the request that began the upload, for policies that judge what follows
-_JUDGED = ("x-amz-acl", "x-amz-server-side-encryption", "x-amz-storage-class")
+_UPLOAD_ATTRIBUTES = (_BUCKET, _KEY, _ALGORITHM, _KIND)
+_RANGE = "dfs-range"  # attribute of a copied part: "VERSION START END"
+_SAVED_HEADER = "dfs-asked-"  # prefix of saved CreateMultipartUpload headers, which policies test in later requests
+_POLICY_HEADERS = ("x-amz-acl", "x-amz-server-side-encryption", "x-amz-storage-class")
 
 
 class Upload(NamedTuple):
-    """`attributes`: those of the object, and what the upload needs to know."""
+    """A multipart upload in progress.
+
+    `folder` is the hidden folder of its parts. `attributes` holds the future object's attributes and the upload's own
+    settings, such as its bucket, key and checksum algorithm.
+    """
 
     folder: str
     attributes: Mapping[str, str]
@@ -65,15 +70,17 @@ class Upload(NamedTuple):
 
 
 class Uploads:
+    """Handles the S3 multipart upload operations."""
+
     def __init__(self, client: Client, buckets: Buckets, objects: Objects) -> None:
         self._client, self._buckets, self._objects = client, buckets, objects
         self._hashes = RunningHashes()
-        self._known: dict[str, tuple[float, Upload]] = {}
-        self._keeping = asyncio.Lock()
-        self._kept: set[str] = set()  # sources of copied parts
+        self._cache: dict[str, tuple[float, Upload]] = {}
+        self._pin_lock = asyncio.Lock()
+        self._pinned_sources: set[str] = set()  # the `from-VERSION` keys that already exist
 
     async def create(self, request: S3Request) -> S3Response:
-        """POST /bucket/key?uploads"""
+        """Handle CreateMultipartUpload (POST /bucket/key?uploads)."""
         metadata.check_offered(request.headers)
         bucket = await self._buckets.get(request.bucket)
         new_key(bucket.name, request.key)
@@ -92,7 +99,9 @@ class Uploads:
         attributes = bucket.defaults | metadata.attributes_of(request.headers)
         attributes |= {_BUCKET: bucket.name, _KEY: request.key}
         attributes |= asked_locks(request.headers)
-        attributes |= {f"{_ASKED}{name}": request.headers[name] for name in _JUDGED if name in request.headers}
+        attributes |= {
+            f"{_SAVED_HEADER}{name}": request.headers[name] for name in _POLICY_HEADERS if name in request.headers
+        }
         if algorithm:
             attributes |= {_ALGORITHM: algorithm, _KIND: kind}
         folder = _folder(bucket.name, upload_id)
@@ -117,49 +126,51 @@ class Uploads:
                     return bucket, Upload(folder, entry.attributes)
         raise S3Error("NoSuchUpload", "The specified multipart upload does not exist", {"UploadId": upload_id})
 
-    async def _find_again(self, request: S3Request) -> tuple[Bucket, Upload]:
-        """As `_find`, but as it was within the last second: asking for each part costs every node some work."""
+    async def _find_cached(self, request: S3Request) -> tuple[Bucket, Upload]:
+        """Like `_find`, but cache the upload for a second, because a lookup for each part causes work on every node."""
         name = request.query["uploadId"]
-        at, upload = self._known.get(name, (-KNOWN_FOR_S, None))
+        at, upload = self._cache.get(name, (-KNOWN_FOR_S, None))
         now = time.monotonic()
         bucket = await self._buckets.get(request.bucket)
         if upload is not None and now - at < KNOWN_FOR_S and upload.is_for(bucket.name, request.key):
             return bucket, upload
         bucket, upload = await self._find(request)
-        if len(self._known) >= _KNOWN_MAX:
-            self._known.clear()
-        self._known[name] = now, upload
+        if len(self._cache) >= _CACHED_MAX:
+            self._cache.clear()
+        self._cache[name] = now, upload
         return bucket, upload
 
     async def asked(self, request: S3Request) -> dict[str, str]:
-        """The headers of the request that began the upload, as far as policies judge them.
+        """Return the policy-relevant headers of the CreateMultipartUpload request that started this request's upload.
 
-        Its object has them, too: so a completion can be repeated after a lost answer.
+        The completed object keeps them too, so that a completion can be authorized again if its response was lost.
         """
         try:
-            known = (await self._find_again(request))[1].attributes
+            known = (await self._find_cached(request))[1].attributes
         except S3Error:
-            done = await self._made(request)
+            done = await self._created_version(request)
             if done is None:
                 raise
             known = done.attributes
-        found = {name.removeprefix(_ASKED): text for name, text in known.items() if name.startswith(_ASKED)}
+        found = {
+            name.removeprefix(_SAVED_HEADER): text for name, text in known.items() if name.startswith(_SAVED_HEADER)
+        }
         return found | ({TAGGING: known[TAGGING]} if TAGGING in known else {})
 
     def _forget(self, upload: Upload) -> None:
-        """It was completed or aborted."""
-        self._known = {name: known for name, known in self._known.items() if known[1].folder != upload.folder}
+        """Drop the cache entry and the running hash of an upload that was completed or aborted."""
+        self._cache = {name: known for name, known in self._cache.items() if known[1].folder != upload.folder}
         self._hashes.forget(upload.folder)
 
     async def put_part(self, request: S3Request) -> S3Response:
-        """PUT /bucket/key?partNumber&uploadId"""
+        """Handle UploadPart and UploadPartCopy (PUT /bucket/key?partNumber&uploadId)."""
         number = request.number("partNumber", 0, PARTS_MAX + 1)
         if not 0 < number <= PARTS_MAX:
             raise S3Error("InvalidArgument", f"Part number must be an integer between 1 and {PARTS_MAX}, inclusive")
-        bucket, upload = await self._find_again(request)
+        bucket, upload = await self._find_cached(request)
         if "x-amz-copy-source" in request.headers:
             return await self._copy_part(request, upload, upload.part(number))
-        request.body.also("md5")  # scripts compute the tag of the whole from those of its parts
+        request.body.also("md5")  # scripts compute the object's ETag from the MD5s of its parts
         if upload.algorithm:
             request.body.also(upload.algorithm)
             request.body.checksum = request.body.checksum or upload.algorithm
@@ -175,7 +186,7 @@ class Uploads:
     async def _copy_part(self, request: S3Request, upload: Upload, key: str) -> S3Response:
         entry, source_bucket = await self._objects.source(request)
         text = request.headers.get("x-amz-copy-source-range", "")
-        span = _whole_range(text, entry.size) if text else (0, entry.size)
+        span = _parse_copy_range(text, entry.size) if text else (0, entry.size)
 
         async def copied() -> S3Response:
             if span == (0, entry.size):
@@ -186,29 +197,32 @@ class Uploads:
                 stored = await self._client.compose(key, sources, attributes=attributes)
                 etag = attributes.get("etag") or metadata.opaque_etag(stored.hash)
             else:
-                etag = await self._note_range(upload, key, entry, span)
+                etag = await self._store_range_reference(upload, key, entry, span)
             value: dict[str, Value] = {"LastModified": timestamp(entry.stored_ms), "ETag": f'"{etag}"'}
             sent = {"x-amz-copy-source-version-id": source_bucket.id_of(entry.version)} if source_bucket.status else {}
             return S3Response.document("CopyPartResult", value, sent)
 
         return S3Response(later=copied())
 
-    async def _note_range(self, upload: Upload, key: str, entry: KeyEntry, span: tuple[int, int]) -> str:
-        """Make a part that refers to a range of another version. Returns its tag."""
-        kept = f"{upload.folder}/from-{entry.version}"
-        async with self._keeping:  # many parts of one source come at once
-            if kept not in self._kept:
-                await self._client.compose(kept, FileVersion(entry.key, entry.version))
-                if len(self._kept) >= _KNOWN_MAX:
-                    self._kept.clear()
-                self._kept.add(kept)
+    async def _store_range_reference(self, upload: Upload, key: str, entry: KeyEntry, span: tuple[int, int]) -> str:
+        """Store the part `key` as a reference to the byte range `span` of the version `entry`. Return its ETag."""
+        pin_key = f"{upload.folder}/from-{entry.version}"
+        async with self._pin_lock:  # many parts of the same source arrive concurrently
+            if pin_key not in self._pinned_sources:
+                await self._client.compose(pin_key, FileVersion(entry.key, entry.version))
+                if len(self._pinned_sources) >= _CACHED_MAX:
+                    self._pinned_sources.clear()
+                self._pinned_sources.add(pin_key)
         etag = metadata.opaque_etag(blake3(f"{entry.hash} {span}".encode()).hexdigest())
         attributes = {"etag": etag, _RANGE: f"{entry.version} {span[0]} {span[1]}"}
         await self._client.store(key, b"", attributes=attributes)
         return etag
 
     async def _sources(self, upload: Upload, parts: list[KeyEntry]) -> list[FileVersion]:
-        """What the object is composed of."""
+        """Return the versions to concatenate into the completed object.
+
+        Parts that refer to copied ranges are stored as real data first, unless together they cover exactly one source.
+        """
         ranges = [_range_of(part) for part in parts]
         versions = {found[0] for found in ranges if found}
         if len(versions) == 1 and all(ranges):
@@ -225,7 +239,10 @@ class Uploads:
         return found
 
     async def _store_range(self, upload: Upload, part: KeyEntry, span: tuple[int, int, int]) -> int:
-        """A range is no whole number of chunks, so its bytes are stored again. Returns the version."""
+        """Replace a part that refers to a copied range with the bytes of that range, and return its new version number.
+
+        The source's chunks cannot be shared, because a range need not end at chunk boundaries.
+        """
         version, start, end = span
 
         async def blocks() -> AsyncIterator[bytes]:
@@ -233,12 +250,12 @@ class Uploads:
                 async for block in found:
                     yield block
 
-        # With the tag that the client knows, so that a completion which failed can be repeated.
+        # Keep the ETag that the client knows, so that a failed completion can be retried.
         attributes = {"etag": part.attributes["etag"]}
         return (await self._client.store_stream(blocks(), part.key, size=end - start, attributes=attributes)).version
 
     async def abort(self, request: S3Request) -> S3Response:
-        """DELETE /bucket/key?uploadId"""
+        """Handle AbortMultipartUpload (DELETE /bucket/key?uploadId)."""
         _, upload = await self._find(request)
         self._forget(upload)
         await self._client.remove(upload.folder, prefix=True, purge=True)
@@ -260,14 +277,17 @@ class Uploads:
                 return found
 
     async def complete(self, request: S3Request) -> S3Response:
-        """POST /bucket/key?uploadId. Repeated after a lost answer, or sent twice at once, it answers the same."""
+        """Handle CompleteMultipartUpload (POST /bucket/key?uploadId).
+
+        It is idempotent: a retry after a lost response, or a concurrent duplicate, gets the same response.
+        """
         document = await request.document("CompleteMultipartUpload")
         try:
             bucket, upload = await self._find(request)
-            made = await self._made(request)
-            if made is not None:
-                return await self._complete_again(request, bucket, upload, made)
-            parts = _chosen(document.all("Part"), await self._parts(upload), upload)
+            created = await self._created_version(request)
+            if created is not None:
+                return await self._resume_completion(request, bucket, upload, created)
+            parts = _select_parts(document.all("Part"), await self._parts(upload), upload)
         except S3Error:
             done = await self._completed(request)
             if done is None:
@@ -275,10 +295,10 @@ class Uploads:
             return done
         size = request.headers.get("x-amz-mp-object-size", "")
         if size and size != str(sum(part.size for part in parts)):
-            raise S3Error("InvalidRequest", "The object does not have the size of x-amz-mp-object-size")
+            raise S3Error("InvalidRequest", "The total size of the parts does not match x-amz-mp-object-size")
         saved = saved_locks(upload.attributes)
         lock = wanted_lock(saved, bucket)
-        own = {*_OWN, *asked_locks(saved)}
+        own = {*_UPLOAD_ATTRIBUTES, *asked_locks(saved)}
         attributes = {name: value for name, value in upload.attributes.items() if name not in own}
         attributes |= {"etag": _etag(parts), metadata.UPLOAD: request.query["uploadId"]} | _checksum(parts, upload)
         for header in checksums.HEADERS.keys() & request.headers.keys():
@@ -308,33 +328,40 @@ class Uploads:
                 if done is None:
                     raise
                 return done
-            await self._end(upload)
+            await self._clean_up(upload)
             return _completion(request, bucket, stored.version, attributes)
 
         return S3Response(later=completed())
 
-    async def _end(self, upload: Upload) -> None:
-        """Remove what is left of an upload whose object is stored. If this fails, the cluster does so after a week."""
+    async def _clean_up(self, upload: Upload) -> None:
+        """Delete the parts of a completed upload. If this fails, the cluster deletes them after a week."""
         self._forget(upload)
         with suppress(DfsError):
             await from_any_node(lambda: self._client.remove(upload.folder, prefix=True, purge=True))
 
-    async def _complete_again(self, request: S3Request, bucket: Bucket, upload: Upload, made: KeyEntry) -> S3Response:
-        """The object was made, but whoever did it ended before its lock was set, or the parts were removed."""
-        if await self._objects.locks.of(bucket, made) == RequestedLock():
-            await self._objects.locks.store(made, wanted_lock(saved_locks(upload.attributes), bucket))
-        await self._end(upload)
-        return _completion(request, bucket, made.version, made.attributes)
+    async def _resume_completion(
+        self, request: S3Request, bucket: Bucket, upload: Upload, created: KeyEntry
+    ) -> S3Response:
+        """Finish a completion that was interrupted after it created the object: set a missing lock and delete the
+        parts.
+        """
+        if await self._objects.locks.of(bucket, created) == RequestedLock():
+            await self._objects.locks.store(created, wanted_lock(saved_locks(upload.attributes), bucket))
+        await self._clean_up(upload)
+        return _completion(request, bucket, created.version, created.attributes)
 
     async def _completed(self, request: S3Request) -> S3Response | None:
-        """The answer for an upload that was completed before."""
-        made = await self._made(request)
-        if made is None:
+        """Return the success response for an upload that is already completed, or None if it is not."""
+        created = await self._created_version(request)
+        if created is None:
             return None
-        return _completion(request, await self._buckets.get(request.bucket), made.version, made.attributes)
+        return _completion(request, await self._buckets.get(request.bucket), created.version, created.attributes)
 
-    async def _made(self, request: S3Request) -> KeyEntry | None:
-        """The version that the upload has made, although others may have replaced or deleted the object since."""
+    async def _created_version(self, request: S3Request) -> KeyEntry | None:
+        """Return the object version that this request's upload created, or None if none is found.
+
+        The object's history is searched, because the object may have been overwritten or deleted since.
+        """
         bucket = await self._buckets.get(request.bucket)
         try:
             page = await self._client.page_history(
@@ -349,13 +376,13 @@ class Uploads:
     # -- listings
 
     async def list_parts(self, request: S3Request) -> S3Response:
-        """GET /bucket/key?uploadId"""
+        """Handle ListParts (GET /bucket/key?uploadId)."""
         bucket, upload = await self._find(request)
         after, limit = request.number("part-number-marker", 0, PARTS_MAX), request.number("max-parts", 1000, 1000)
         found = [(number, part) for number, part in sorted((await self._parts(upload)).items()) if number > after]
         listed: list[Value] = []
         for number, part in found[:limit]:
-            sums = {
+            part_checksums = {
                 element: part.attributes[name]
                 for name, element in checksums.ELEMENTS.items()
                 if name in part.attributes
@@ -366,7 +393,7 @@ class Uploads:
                     "LastModified": timestamp(part.stored_ms),
                     "ETag": metadata.etag_of(part),
                     "Size": part.size,
-                    **sums,
+                    **part_checksums,
                 }
             )
         value: dict[str, Value] = {
@@ -387,13 +414,13 @@ class Uploads:
         return S3Response.document("ListPartsResult", value)
 
     async def list_all(self, request: S3Request) -> S3Response:
-        """GET /bucket?uploads"""
+        """Handle ListMultipartUploads (GET /bucket?uploads)."""
         bucket = await self._buckets.get(request.bucket)
         query = request.query
         prefix, limit = query.get("prefix", ""), request.number("max-uploads", 1000, 1000)
         marker = (query.get("key-marker", ""), query.get("upload-id-marker", "\U0010ffff"))
         found = []
-        for upload_id, entry in await self._under_way(bucket.name):
+        for upload_id, entry in await self._in_progress(bucket.name):
             key = entry.attributes.get(_KEY, "")
             if key.startswith(prefix) and (key, upload_id) > marker:
                 found.append((key, upload_id, entry))
@@ -422,8 +449,8 @@ class Uploads:
             value["Prefix"] = prefix
         return S3Response.document("ListMultipartUploadsResult", value | {"Upload": listed})
 
-    async def _under_way(self, bucket: str) -> list[tuple[str, KeyEntry]]:
-        """The id of each upload into a bucket, and the entry that describes it."""
+    async def _in_progress(self, bucket: str) -> list[tuple[str, KeyEntry]]:
+        """Return (upload id, entry with its attributes) for each incomplete multipart upload into `bucket`."""
         folders: list[str] = []
         after = ""
         while True:
@@ -438,7 +465,7 @@ class Uploads:
             details = (self._client.stat(f"{folder}00000", holders=False) for folder in some)
             for folder, detail in zip(some, await asyncio.gather(*details, return_exceptions=True), strict=True):
                 if isinstance(detail, KeyNotFound):
-                    continue  # completed meanwhile
+                    continue  # the upload was completed after the listing
                 if isinstance(detail, BaseException):
                     raise detail
                 found.append((folder[:-1].rpartition("~")[2], detail.entry))
@@ -446,7 +473,7 @@ class Uploads:
 
 
 def _range_of(part: KeyEntry) -> tuple[int, int, int] | None:
-    """The version, start and end that a copied part refers to."""
+    """Return the (source version, start, end) that a copied part refers to, or None if the part holds its own data."""
     if _RANGE not in part.attributes:
         return None
     version, start, end = map(int, part.attributes[_RANGE].split())
@@ -457,8 +484,12 @@ def _folder(bucket: str, upload_id: str) -> str:
     return uploads_into(bucket) + upload_id
 
 
-def _chosen(wanted: list[Element], parts: Mapping[int, KeyEntry], upload: Upload) -> list[KeyEntry]:
-    """The parts that the client names. S3Error: they are not those that it has sent."""
+def _select_parts(wanted: list[Element], parts: Mapping[int, KeyEntry], upload: Upload) -> list[KeyEntry]:
+    """Return the uploaded parts that a CompleteMultipartUpload request lists in `wanted`.
+
+    Raises S3Error if the list is empty or out of order, or if a part is missing, too small, or has a different ETag or
+    checksum.
+    """
     if not wanted:
         raise S3Error("MalformedXML", "You must specify at least one part")
     chosen: list[KeyEntry] = []
@@ -466,7 +497,7 @@ def _chosen(wanted: list[Element], parts: Mapping[int, KeyEntry], upload: Upload
     for each, following in zip_longest(wanted, wanted[1:]):
         text = each.get("PartNumber")
         if following is not None and following.get("PartNumber") == text:
-            continue  # a part that was sent again: the last one counts
+            continue  # the part was uploaded twice: its last entry counts
         number = int(text) if text.isascii() and text.isdigit() and len(text) < 10 else 0
         if number <= last:
             raise S3Error("InvalidPartOrder", "The list of parts was not in ascending order")
@@ -485,13 +516,19 @@ def _chosen(wanted: list[Element], parts: Mapping[int, KeyEntry], upload: Upload
 
 
 def _etag(parts: list[KeyEntry]) -> str:
-    """The MD5 of the MD5s of the parts; of what else their tags are made of, if a part has none."""
+    """Return the ETag of a multipart object: the MD5 of its parts' MD5s, then "-" and the number of parts.
+
+    A part without an MD5 contributes the digest in its opaque ETag instead.
+    """
     digests = [bytes.fromhex(metadata.etag_of(part).strip('"').partition("-")[0]) for part in parts]
     return f"{hashlib.md5(b''.join(digests), usedforsecurity=False).hexdigest()}-{len(parts)}"
 
 
 def _checksum(parts: list[KeyEntry], upload: Upload) -> dict[str, str]:
-    """The checksum of the whole, if the upload has an algorithm and all parts a value."""
+    """Return the checksum attributes of the completed object.
+
+    Returns {} if the upload has no checksum algorithm or a part has no checksum.
+    """
     if not upload.algorithm:
         return {}
     header = f"x-amz-checksum-{upload.algorithm}"
@@ -522,8 +559,11 @@ def _completion(request: S3Request, bucket: Bucket, version: int, attributes: Ma
     return S3Response.document("CompleteMultipartUploadResult", value, bucket.new_id_header(version))
 
 
-def _whole_range(text: str, size: int) -> tuple[int, int]:
-    """The range of a copied part, which must lie within its source."""
+def _parse_copy_range(text: str, size: int) -> tuple[int, int]:
+    """Parse x-amz-copy-source-range into (start, end), with `end` exclusive.
+
+    Raises S3Error if it is malformed or does not lie within a source of `size` bytes.
+    """
     first, _, last = text.removeprefix("bytes=").partition("-")
     if not (text.startswith("bytes=") and first.isascii() and first.isdigit() and last.isascii() and last.isdigit()):
         raise S3Error("InvalidArgument", "The x-amz-copy-source-range must be of the form bytes=first-last")

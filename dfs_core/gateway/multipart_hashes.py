@@ -1,9 +1,9 @@
-"""The BLAKE3 hashes of uploads in parts, computed while the parts arrive.
+"""Compute the BLAKE3 hash of each multipart upload while its parts arrive.
 
-A version needs the hash of its complete content. Without it, the node reads all parts again when an upload is
-completed, and the client waits. Parts arrive several at a time, so those whose turn has not come are kept in memory, up
-to HELD_BYTES_MAX for all uploads. There is no hash if an upload needs more memory, if a part was copied, replaced or
-left out, or if the gateway was restarted meanwhile; the node then reads the parts.
+A version needs the hash of its whole content. If the gateway cannot supply it, the node reads all parts again at
+completion while the client waits. Parts arrive concurrently but must be hashed in order, so later parts are buffered in
+memory, up to BUFFERED_BYTES_MAX for all uploads together. The gateway has no hash if an upload exceeds that limit, if a
+part was copied, replaced or omitted, or if the gateway restarted during the upload.
 """
 
 from __future__ import annotations
@@ -13,12 +13,16 @@ from collections.abc import Sequence
 
 from blake3 import blake3
 
-HELD_BYTES_MAX = 128 * 1024 * 1024  # the usual clients send at most 10 parts of 8 MiB at once
-QUIET_S = 60.0  # an upload without a new block for so long is forgotten
+HELD_BYTES_MAX = 128 * 1024 * 1024  # common clients have at most 10 parts of 8 MiB in flight
+QUIET_S = 60.0  # stop tracking an upload that receives no data for this long
 
 
 class _Upload:
-    """`hashed`: the versions of parts 1, 2, … that `hasher` contains. `waiting`: later parts, by number."""
+    """The hash state of one multipart upload.
+
+    `hashed` lists the versions of parts 1, 2, … that `hasher` has consumed. `waiting` maps the number of each buffered
+    part to its version and blocks.
+    """
 
     def __init__(self) -> None:
         self.hasher = blake3()
@@ -30,19 +34,19 @@ class _Upload:
 
 
 class RunningHashes:
-    """The hashes of all uploads under way, by their folder."""
+    """The running hashes of all multipart uploads in progress, keyed by each upload's hidden folder."""
 
     def __init__(self) -> None:
         self._uploads: dict[str, _Upload] = {}
-        self.held = 0  # bytes of all parts in memory
+        self.held = 0  # bytes buffered for all uploads
 
     def begin(self, folder: str) -> None:
-        """An upload was created."""
+        """Start tracking a newly created upload."""
         self._uploads[folder] = _Upload()
-        self._keep(folder)
+        self._restart_timer(folder)
 
     def forget(self, folder: str) -> None:
-        """Release the memory of an upload. Does nothing if it is not known."""
+        """Stop tracking an upload and release its memory. Does nothing if it is not tracked."""
         upload = self._uploads.pop(folder, None)
         if upload is not None:
             self.held -= upload.held
@@ -50,22 +54,25 @@ class RunningHashes:
                 upload.timer.cancel()
 
     def arriving(self, folder: str) -> ArrivingPart:
-        """A part of which the first block is about to arrive."""
+        """Return a buffer for the blocks of a part that is about to be uploaded."""
         return ArrivingPart(self, folder, self._uploads.get(folder))
 
     def hash_of(self, folder: str, versions: Sequence[int]) -> str:
-        """The hash of the parts with these versions in hexadecimal. Empty: it is not known."""
+        """Return the hex hash of the concatenated parts with these versions, or "" unless exactly they were hashed."""
         upload = self._uploads.get(folder)
         return upload.hasher.hexdigest() if upload is not None and upload.hashed == list(versions) else ""
 
-    def _keep(self, folder: str) -> None:
+    def _restart_timer(self, folder: str) -> None:
         upload = self._uploads[folder]
         if upload.timer is not None:
             upload.timer.cancel()
         upload.timer = asyncio.get_running_loop().call_later(QUIET_S, self.forget, folder)
 
     def hold(self, folder: str, upload: _Upload, size: int) -> bool:
-        """Count `size` more bytes in memory. False: the upload is forgotten, or was it now for lack of memory."""
+        """Reserve `size` more bytes of buffer for `upload`, and return whether that succeeded.
+
+        Returns False if the upload is no longer tracked. An upload that would exceed the memory limit is dropped.
+        """
         if self._uploads.get(folder) is not upload:
             return False
         if self.held + size > HELD_BYTES_MAX:
@@ -73,18 +80,21 @@ class RunningHashes:
             return False
         self.held += size
         upload.held += size
-        self._keep(folder)
+        self._restart_timer(folder)
         return True
 
     def release(self, folder: str, upload: _Upload, size: int) -> None:
-        """Count fewer bytes."""
+        """Return `size` bytes of buffer that `reserve` granted to `upload`."""
         if self._uploads.get(folder) is upload:
             self.held -= size
             upload.held -= size
 
 
 class ArrivingPart:
-    """The blocks of one part. Use it in `with`: a part that was not `stored` by the end is released."""
+    """Buffers the blocks of one part of a multipart upload until they can be hashed.
+
+    Use it as a context manager: on exit, the buffer is released unless `stored` has passed it on to the upload.
+    """
 
     def __init__(self, hashes: RunningHashes, folder: str, upload: _Upload | None) -> None:
         self._hashes, self._folder, self._upload = hashes, folder, upload
@@ -99,7 +109,7 @@ class ArrivingPart:
             self._hashes.release(self._folder, self._upload, self._size)
 
     def take(self, block: bytes) -> None:
-        """The next block, which must not change."""
+        """Buffer the next block of the part. The block is not copied, so it must not change afterwards."""
         if self._upload is None:
             return
         if self._hashes.hold(self._folder, self._upload, len(block)):
@@ -109,19 +119,19 @@ class ArrivingPart:
             self._upload, self._blocks = None, []
 
     async def stored(self, number: int, version: int) -> None:
-        """The part is complete, and stored as this version. Hashes all parts whose turn has come."""
+        """Record that this part was stored as `version`, and hash all buffered parts that are next in order."""
         upload = self._upload
         if upload is None:
             return
-        if number <= len(upload.hashed):  # it replaces one that is in the hash
+        if number <= len(upload.hashed):  # it replaces a part that is already hashed
             self._hashes.forget(self._folder)
             return
         known, _ = upload.waiting.get(number, (0, []))
-        if version < known:  # of two simultaneous uploads of this part, the other one counts
+        if version < known:  # the part was uploaded twice concurrently, and the newer version wins
             return
         self._drop(upload, number)
         upload.waiting[number] = version, self._blocks
-        self._size = 0  # from now on, they belong to the upload
+        self._size = 0  # the upload now owns the buffered bytes
         try:
             async with upload.turn:
                 while (following := len(upload.hashed) + 1) in upload.waiting:
@@ -129,7 +139,7 @@ class ArrivingPart:
                     await asyncio.to_thread(_update, upload.hasher, blocks)
                     upload.hashed.append(version)
                     self._drop(upload, following)
-        except asyncio.CancelledError:  # the thread goes on: nobody knows what is in the hash
+        except asyncio.CancelledError:  # the thread keeps running, so the state of the hash is unknown
             self._hashes.forget(self._folder)
             raise
 

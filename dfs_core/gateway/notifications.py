@@ -1,9 +1,11 @@
-"""Tells a webhook of every change of an object, whoever made it: S3 clients, the shell or the dashboard.
+"""S3 event notifications: post every change of an object to a webhook, whether it was made through S3, the command line
+or the dashboard.
 
-The messages are those of S3, with the fields that MinIO puts around them. Changes are sent in order, each at least
-once: a hidden key has the number of the last version that was told, and the node lists those after it. So nothing is
-lost while the webhook does not run, or the endpoint or its node for up to a week; only what the webhook refuses again
-and again. Versions that are deleted for ever leave nothing to list: endpoints tell of them only while they run.
+The messages have S3's format, wrapped in the fields that MinIO adds. Changes are delivered in order and at least once:
+a hidden checkpoint key holds the number of the last version delivered, and the node lists the versions after it. So no
+event is lost while the webhook is down, or while the gateway or its node is down for up to a week. Only an event that
+the webhook rejects repeatedly is dropped. Permanently deleted versions leave nothing to list, so a gateway reports such
+deletions only while it is running.
 """
 
 from __future__ import annotations
@@ -30,20 +32,23 @@ from dfs_core.gateway.policy import ARN, fits
 from dfs_core.gateway.tags import TAGGING
 
 _TIMEOUT_S = 15.0
-_NOTE_EVERY_S = 10.0
-_NOTE_KEPT_S = 86_400.0  # hidden keys are purged after a week without a new version
+_CHECKPOINT_INTERVAL_S = 10.0
+_CHECKPOINT_REFRESH_S = 86_400.0  # hidden keys are purged after a week without a new version
 AGAIN_AFTER_S = (1.0, 5.0, 30.0, 60.0)
-_REFUSALS = {f"HTTP status {status}" for status in range(400, 500) if status not in (408, 429)}  # not "later"
+_REFUSALS = {f"HTTP status {status}" for status in range(400, 500) if status not in (408, 429)}  # 408, 429: retry later
 
 log = logging.getLogger("dfs.s3")
 
 
 def event_of(entry: KeyEntry, before: KeyEntry | None, bucket: Bucket) -> dict[str, Any] | None:
-    """The message for a change; None: it concerns no object. `before`: the version that was current until then."""
+    """Return the notification message for the new version `entry`, or None if its key is not an S3 object.
+
+    `before` is the version that was current until then.
+    """
     key = object_key(entry.key)
     if not key or bucket.name == UPLOADS:
         return None
-    what = _removal(entry, bucket) if entry.removed else _creation(entry, before)
+    event_name = _removal_event(entry, bucket) if entry.removed else _creation_event(entry, before)
     found: dict[str, Any] = {"key": quote(key, safe="/"), "sequencer": f"{entry.version:016X}"}
     if not entry.removed:
         found |= {"size": entry.size, "eTag": etag_of(entry).strip('"')}
@@ -55,24 +60,26 @@ def event_of(entry: KeyEntry, before: KeyEntry | None, bucket: Bucket) -> dict[s
         "eventSource": "dfs:s3",
         "awsRegion": "us-east-1",
         "eventTime": datetime.fromtimestamp(entry.stored_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z",
-        "eventName": what,
+        "eventName": event_name,
         "s3": {
             "s3SchemaVersion": "1.0",
             "bucket": {"name": bucket.name, "arn": f"{ARN}{bucket.name}"},
             "object": found,
         },
     }
-    return {"EventName": f"s3:{what}", "Key": f"{bucket.name}/{key}", "Records": [record]}
+    return {"EventName": f"s3:{event_name}", "Key": f"{bucket.name}/{key}", "Records": [record]}
 
 
-def _removal(entry: KeyEntry, bucket: Bucket) -> str:
+def _removal_event(entry: KeyEntry, bucket: Bucket) -> str:
     versioned = bool(bucket.spans) and bucket.spans[0][0] <= entry.version
     return "ObjectRemoved:DeleteMarkerCreated" if versioned else "ObjectRemoved:Delete"
 
 
-def _creation(entry: KeyEntry, before: KeyEntry | None) -> str:
-    """What made a version. Other tags or another ACL make one, too, but no new object: a program that sets tags when it
-    is told of an object would otherwise be told again.
+def _creation_event(entry: KeyEntry, before: KeyEntry | None) -> str:
+    """Return the event name for a new version that is not a delete marker.
+
+    Changing tags or an ACL also creates a version, but is not reported as ObjectCreated. Otherwise a program that tags
+    each new object would be notified of that object again.
     """
     if before is not None and not before.removed and _content(entry) == _content(before):
         if entry.attributes.get(TAGGING) != before.attributes.get(TAGGING):
@@ -85,59 +92,66 @@ def _creation(entry: KeyEntry, before: KeyEntry | None) -> str:
 
 
 def _content(entry: KeyEntry) -> tuple[object, ...]:
-    """What stays the same when only the tags or the ACL are changed."""
+    """Return the properties of a version that a change of its tags or ACL leaves untouched."""
     kept = {name: text for name, text in entry.attributes.items() if name not in (TAGGING, ACL, IMPORTED)}
     return entry.hash, entry.mtime_ns, entry.mode, kept
 
 
 class Events:
+    """The background task of a gateway that posts S3 event notifications to one webhook."""
+
     def __init__(self, client: Client, url: str, patterns: Sequence[str] = ()) -> None:
-        """`patterns`: tell only of objects like these, such as `photos/*.jpg`."""
+        """`url` is the webhook. If `patterns` are given, such as `photos/*.jpg`, only matching objects are reported."""
         self._client, self._url, self._patterns = client, url, patterns
         self._buckets = Buckets(client)
-        self._host = urlsplit(url).hostname  # the rest of a webhook's address is often a secret
-        self._note = f"{UPLOADS}/~events/{blake3(url.encode()).hexdigest()[:32]}"
-        self._told = self._noted = 0  # the newest version that the webhook knows, and that the store says it knows
-        self._noted_at = -_NOTE_KEPT_S
+        self._host = urlsplit(url).hostname  # log only the host: the rest of a webhook URL is often secret
+        self._checkpoint_key = f"{UPLOADS}/~events/{blake3(url.encode()).hexdigest()[:32]}"
+        # The newest version that was delivered, and the newest that the checkpoint records as delivered.
+        self._delivered = self._checkpointed = 0
+        self._checkpointed_at = -_CHECKPOINT_REFRESH_S
 
     async def run(self) -> NoReturn:
-        """Watch and send until cancelled."""
-        timeout, said = aiohttp.ClientTimeout(total=_TIMEOUT_S), ""
+        """Watch the cluster for changes and post them to the webhook, until cancelled."""
+        timeout, logged = aiohttp.ClientTimeout(total=_TIMEOUT_S), ""
         async with aiohttp.ClientSession(timeout=timeout, trust_env=True) as http:
             while True:
                 problem = ""
                 try:
-                    if not self._told:
-                        self._told = await self._begin()
-                        await self._note_told()  # the node may be too old to watch, and end before it is upgraded
-                    async with aclosing(self._client.watch(_NOTE_EVERY_S, _NOTE_EVERY_S, self._told)) as events:
+                    if not self._delivered:
+                        self._delivered = await self._load_checkpoint()
+                        await (
+                            self._save_checkpoint()
+                        )  # save now: the node may be too old to watch, and stop for an upgrade
+                    async with aclosing(
+                        self._client.watch(_CHECKPOINT_INTERVAL_S, _CHECKPOINT_INTERVAL_S, self._delivered)
+                    ) as events:
                         async for event in events:
-                            said = ""
-                            if isinstance(event, EventsDropped):  # the webhook was slow; the store still has them
+                            logged = ""
+                            if isinstance(event, EventsDropped):  # the webhook was slow; resume from the catalog
                                 break
                             if isinstance(event, KeyChanged):
                                 if message := await self._message(event.entry):
                                     await self._deliver(http, message)
-                                self._told = max(self._told, event.entry.version)
-                            await self._note_told()
+                                self._delivered = max(self._delivered, event.entry.version)
+                            await self._save_checkpoint()
                         else:
-                            problem = "the node has ended"
+                            problem = "the node has stopped"
                 except DfsError as error:
                     problem = str(error)
-                if problem not in ("", said):
-                    log.warning("changes are not sent to %s until the node answers again: %s", self._host, problem)
-                    said = problem
+                if problem not in ("", logged):
+                    log.warning("notifications to %s are paused until the node responds again: %s", self._host, problem)
+                    logged = problem
                 await asyncio.sleep(AGAIN_AFTER_S[0])
 
     async def _message(self, changed: KeyEntry) -> dict[str, Any] | None:
-        """What the webhook is told of a change; None: nothing."""
+        """Return the notification message for a changed key, or None if the change is not to be reported."""
         name, _, _ = changed.key.partition("/")
         if name == UPLOADS:
             return None
         if self._patterns and not any(fits(each, f"{name}/{object_key(changed.key)}") for each in self._patterns):
             return None
         found: list[KeyEntry] = []
-        with suppress(KeyNotFound):  # everything of the key may be gone already
+        with suppress(KeyNotFound):  # all versions of the key may already be deleted
             found = (await self._client.page_history(changed.key, changed.version + 1, 2, hashes=True)).entries
         try:
             bucket = await self._buckets.get(name, anew=True)
@@ -145,43 +159,57 @@ class Events:
             bucket = Bucket(name, 0)
         if not found or found[0].version != changed.version:
             return event_of(changed, None, bucket)
-        # A version that was told before is current again because a newer one, of another content, was deleted for ever.
-        is_new = changed.version > self._told
+        # An already reported version becomes current again if a newer one, with other content, is deleted permanently.
+        is_new = changed.version > self._delivered
         return event_of(found[0], found[1] if is_new and len(found) > 1 else None, bucket)
 
-    async def _begin(self) -> int:
-        """The version that the webhook was told of last, by any endpoint; at the first start the newest one."""
-        with suppress(KeyNotFound):
-            if told := int(await self._client.retrieve(self._note)):
-                return told
-        return (await self._client.store(self._note, b"0")).version
+    async def _load_checkpoint(self) -> int:
+        """Return the number of the last version that any gateway delivered to this webhook.
 
-    async def _note_told(self) -> None:
-        """Let the next start go on from here, and repeat at most the changes of _NOTE_EVERY_S."""
+        If there is no checkpoint yet, create it and return its own version number, so that only later changes are sent.
+        """
+        with suppress(KeyNotFound):
+            if delivered := int(await self._client.retrieve(self._checkpoint_key)):
+                return delivered
+        return (await self._client.store(self._checkpoint_key, b"0")).version
+
+    async def _save_checkpoint(self) -> None:
+        """Write the checkpoint if it is due, so that a restart resends only the last _CHECKPOINT_INTERVAL_S of changes.
+
+        An unchanged checkpoint is rewritten once a day, so that it does not expire.
+        """
         now = time.monotonic()
-        if now - self._noted_at >= (_NOTE_EVERY_S if self._told != self._noted else _NOTE_KEPT_S):
-            await self._client.store(self._note, str(self._told).encode())
-            self._noted, self._noted_at = self._told, now
+        if now - self._checkpointed_at >= (
+            _CHECKPOINT_INTERVAL_S if self._delivered != self._checkpointed else _CHECKPOINT_REFRESH_S
+        ):
+            await self._client.store(self._checkpoint_key, str(self._delivered).encode())
+            self._checkpointed, self._checkpointed_at = self._delivered, now
 
     async def _deliver(self, http: aiohttp.ClientSession, message: dict[str, Any]) -> None:
-        """Post a message until it is taken, or refused so often that it would hold up the others for ever."""
+        """Post a message, retrying until the webhook accepts it.
+
+        After repeated rejections (HTTP 4xx) the message is dropped, so that it cannot block later messages
+        indefinitely.
+        """
         failures = refusals = 0
         while problem := await self._post(http, message):
             refusals += problem in _REFUSALS
             if refusals > len(AGAIN_AFTER_S):
-                log.warning("%s refuses the change of %s (%s); it is not sent", self._host, message["Key"], problem)
+                log.warning(
+                    "%s keeps rejecting the notification for %s (%s); dropping it", self._host, message["Key"], problem
+                )
                 return
             pause_s = AGAIN_AFTER_S[min(failures, len(AGAIN_AFTER_S) - 1)]
             failures += 1
-            log.warning("%s does not take a change (%s); trying again in %g s", self._host, problem, pause_s)
-            await self._note_told()  # it is kept only as long as it is renewed
+            log.warning("could not deliver a notification to %s (%s); retrying in %g s", self._host, problem, pause_s)
+            await self._save_checkpoint()  # the checkpoint expires unless it is rewritten
             await asyncio.sleep(pause_s)
 
     async def _post(self, http: aiohttp.ClientSession, message: dict[str, Any]) -> str:
-        """Why it failed; empty if it was taken."""
+        """Post a message once. Return "" if the webhook accepted it, or else the reason for the failure."""
         data, headers = json.dumps(message).encode(), {"content-type": "application/json"}
         try:
-            async with http.post(self._url, data=data, headers=headers, allow_redirects=False) as answer:
-                return "" if answer.status < 300 else f"HTTP status {answer.status}"
-        except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:  # their texts may contain the address
+            async with http.post(self._url, data=data, headers=headers, allow_redirects=False) as response:
+                return "" if response.status < 300 else f"HTTP status {response.status}"
+        except (aiohttp.ClientError, TimeoutError, OSError, ValueError) as error:  # their messages may contain the URL
             return type(error).__name__

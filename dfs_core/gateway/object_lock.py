@@ -1,7 +1,7 @@
-"""Object lock: versions that nobody may delete before a date, or as long as a legal hold lasts.
+"""S3 Object Lock: versions that cannot be deleted before a retention date, or while a legal hold is on.
 
-The log keeps the locks, so every node obeys them, whatever asks it to delete. A bucket with object lock has the
-document `object-lock`, with the rule for new objects if there is one.
+Locks are recorded in the replicated log, so every node enforces them for every kind of deletion. A bucket with Object
+Lock has the configuration document `object-lock`, which holds the default retention for new objects, if any.
 """
 
 from __future__ import annotations
@@ -29,14 +29,17 @@ _MODES = ("GOVERNANCE", "COMPLIANCE")
 
 
 class RequestedLock(NamedTuple):
-    """The lock that a new version gets. `mode`: "-" for none."""
+    """The Object Lock settings to apply to a new version.
+
+    `mode` is "governance", "compliance", or "-" for no retention. `hold` is 1 for a legal hold and -1 for none.
+    """
 
     mode: str = "-"
     until: datetime | None = None
     hold: int = -1
 
 
-def _date(text: str) -> datetime:
+def _parse_date(text: str) -> datetime:
     try:
         found = datetime.fromisoformat(text)
     except ValueError:
@@ -47,17 +50,20 @@ def _date(text: str) -> datetime:
     return found
 
 
-def _mode(text: str) -> str:
+def _parse_mode(text: str) -> str:
     if text not in _MODES:
         raise S3Error("MalformedXML", "The retention mode must be GOVERNANCE or COMPLIANCE")
     return text.lower()
 
 
 def wanted_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
-    """The lock that the headers ask for, otherwise the one of the bucket's rule. S3Error: the bucket has no locks."""
-    asked = [name for name in (_MODE, _UNTIL, _HOLD) if name in headers]
+    """Return the lock that the request headers specify, falling back to the bucket's default retention.
+
+    Raises S3Error if the headers are invalid, or if they request a lock in a bucket without Object Lock.
+    """
+    given = [name for name in (_MODE, _UNTIL, _HOLD) if name in headers]
     if OBJECT_LOCK not in bucket.documents:
-        if asked and headers.get(_HOLD) != "OFF":
+        if given and headers.get(_HOLD) != "OFF":
             raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
         return RequestedLock()
     hold = {"ON": 1, "OFF": -1, "": -1}.get(headers.get(_HOLD, ""))
@@ -68,7 +74,7 @@ def wanted_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
             raise S3Error("InvalidArgument", f"{_MODE} and {_UNTIL} must both be supplied")
         if headers[_MODE] not in _MODES:
             raise S3Error("InvalidArgument", "Unknown wormMode directive")
-        return RequestedLock(headers[_MODE].lower(), _date(headers[_UNTIL]), hold)
+        return RequestedLock(headers[_MODE].lower(), _parse_date(headers[_UNTIL]), hold)
     rule = default_lock({f"{DOCUMENT}{OBJECT_LOCK}": bucket.documents[OBJECT_LOCK]})
     return (
         RequestedLock(rule.mode, datetime.now(UTC) + timedelta(days=rule.days), hold)
@@ -78,16 +84,16 @@ def wanted_lock(headers: Mapping[str, str], bucket: Bucket) -> RequestedLock:
 
 
 def told_lock(headers: Mapping[str, str]) -> RequestedLock:
-    """The lock that the answer of another service tells of a version. One that has ended is none."""
+    """Return a version's lock from another S3 service's response headers. An expired retention is ignored."""
     hold = 1 if headers.get(_HOLD) == "ON" else -1
     try:
-        return RequestedLock(_mode(headers.get(_MODE, "")), _date(headers.get(_UNTIL, "")), hold)
+        return RequestedLock(_parse_mode(headers.get(_MODE, "")), _parse_date(headers.get(_UNTIL, "")), hold)
     except S3Error:
         return RequestedLock(hold=hold)
 
 
 def _check(document: Element) -> None:
-    """S3Error: the document is malformed."""
+    """Raise S3Error if an ObjectLockConfiguration document is invalid."""
     if document.get("ObjectLockEnabled") != "Enabled":
         raise S3Error("MalformedXML", "ObjectLockEnabled must be Enabled")
     rules = [each for rule in document.all("Rule") for each in rule.all("DefaultRetention")]
@@ -96,47 +102,49 @@ def _check(document: Element) -> None:
     days, years = rules[0].get("Days"), rules[0].get("Years")
     text = days or years
     if bool(days) == bool(years) or not re.fullmatch(r"-?\d{1,9}", text, re.ASCII):
-        raise S3Error("MalformedXML", "A default retention has Days or Years")
+        raise S3Error("MalformedXML", "A default retention must have either Days or Years, as an integer")
     count = int(text) * (1 if days else 365)
     if not 0 < count <= 36_500:
         raise S3Error("InvalidRetentionPeriod", "Default retention period must be 1 day to 100 years")
-    _mode(rules[0].get("Mode"))
+    _parse_mode(rules[0].get("Mode"))
 
 
 def asked_locks(headers: Mapping[str, str]) -> dict[str, str]:
-    """The headers about locks, as attributes of an upload in parts."""
+    """Convert the Object Lock headers of a request to attributes, to be saved with a multipart upload."""
     return {f"{_SAVED}{name}": headers[name] for name in (_MODE, _UNTIL, _HOLD) if name in headers}
 
 
 def saved_locks(attributes: Mapping[str, str]) -> dict[str, str]:
-    """The headers in `asked_locks`."""
+    """Recover the Object Lock headers that `lock_attributes` saved with a multipart upload."""
     return {name.removeprefix(_SAVED): text for name, text in attributes.items() if name.startswith(_SAVED)}
 
 
 def may_bypass(request: S3Request) -> bool:
-    """Whether a lock in governance mode does not stop this request."""
+    """Return whether the request asks to bypass governance-mode retention, and its access key is not add-only."""
     return request.headers.get(_BYPASS, "").lower() == "true" and not request.access.can
 
 
 def enables_locks(request: S3Request) -> bool:
-    """Whether a new bucket is to have object lock."""
+    """Return whether a CreateBucket request asks for Object Lock."""
     return request.headers.get("x-amz-bucket-object-lock-enabled", "").lower() == "true"
 
 
 class Locks:
+    """Handles the S3 Object Lock operations, and locks new versions."""
+
     def __init__(
         self, client: Client, buckets: Buckets, find: Callable[[Bucket, str, str], Awaitable[KeyEntry]]
     ) -> None:
-        """`find`: the version of a key with an id."""
+        """`find` returns the object version for a bucket, a key and a version id."""
         self._client, self._buckets, self._find = client, buckets, find
 
     async def enable(self, bucket: str) -> None:
-        """For a new bucket. One that has object lock keeps its rule."""
+        """Enable Object Lock and versioning on a new bucket. An existing Object Lock configuration is kept."""
         document = written("ObjectLockConfiguration", {"ObjectLockEnabled": "Enabled"}).decode()
         await self._buckets.change(bucket, status="Enabled", missing={OBJECT_LOCK: document})
 
     async def configure(self, request: S3Request) -> S3Response:
-        """PUT /bucket?object-lock"""
+        """Handle PutObjectLockConfiguration (PUT /bucket?object-lock)."""
         data = await request.body.whole(4096)
         _check(read(data, "ObjectLockConfiguration"))
         bucket = await self._buckets.get(request.bucket)
@@ -146,7 +154,7 @@ class Locks:
         return S3Response()
 
     async def store(self, stored: FileStored | KeyEntry, wanted: RequestedLock) -> None:
-        """Lock a new version. If it cannot be locked, it is not kept."""
+        """Apply the lock `wanted` to a new version. If that fails, delete the version and raise the error."""
         if wanted == RequestedLock():
             return
         try:
@@ -154,12 +162,12 @@ class Locks:
                 lambda: self._client.lock(stored.key, stored.version, wanted.mode, wanted.until, hold=wanted.hold)
             )
         except BaseException:
-            with suppress(DfsError):  # also if it was locked after all: the client is told the first error
+            with suppress(DfsError):  # fails if the lock was set after all; report the original error
                 await from_any_node(lambda: self._client.forget(stored.key, stored.version))
             raise
 
     async def of(self, bucket: Bucket, entry: KeyEntry) -> RequestedLock:
-        """The lock of a version, for one that replaces it."""
+        """Return the lock of an existing version, in a form that can be applied to a version that replaces it."""
         if OBJECT_LOCK not in bucket.documents:
             return RequestedLock()
         found = await self._client.find_lock(entry.version)
@@ -167,59 +175,59 @@ class Locks:
         return RequestedLock(found.mode or "-", until, 1 if found.hold else -1)
 
     async def headers_of(self, bucket: Bucket, entry: KeyEntry) -> dict[str, str]:
-        """The headers that describe the lock of a version."""
+        """Return the x-amz-object-lock-* response headers for a version."""
         if OBJECT_LOCK not in bucket.documents:
             return {}
         found = await self._client.find_lock(entry.version)
-        headers = {_MODE: found.mode.upper(), _UNTIL: _written_date(found.until_ms)} if found.mode else {}
+        headers = {_MODE: found.mode.upper(), _UNTIL: _format_date(found.until_ms)} if found.mode else {}
         return headers | ({_HOLD: "ON"} if found.hold else {})
 
-    async def _found(self, request: S3Request) -> tuple[Bucket, KeyEntry]:
+    async def _find_target(self, request: S3Request) -> tuple[Bucket, KeyEntry]:
         bucket = await self._buckets.get(request.bucket)
         if OBJECT_LOCK not in bucket.documents:
             raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
         return bucket, await self._find(bucket, request.key, request.query.get("versionId", ""))
 
     async def get_retention(self, request: S3Request) -> S3Response:
-        """GET /bucket/key?retention"""
-        _, entry = await self._found(request)
+        """Handle GetObjectRetention (GET /bucket/key?retention)."""
+        _, entry = await self._find_target(request)
         found = await self._client.find_lock(entry.version)
         if not found.mode:
             raise S3Error(
                 "NoSuchObjectLockConfiguration", "The specified object does not have a ObjectLock configuration"
             )
-        value: dict[str, Value] = {"Mode": found.mode.upper(), "RetainUntilDate": _written_date(found.until_ms)}
+        value: dict[str, Value] = {"Mode": found.mode.upper(), "RetainUntilDate": _format_date(found.until_ms)}
         return S3Response.document("Retention", value)
 
     async def put_retention(self, request: S3Request) -> S3Response:
-        """PUT /bucket/key?retention"""
+        """Handle PutObjectRetention (PUT /bucket/key?retention)."""
         document = await request.document("Retention")
-        _, entry = await self._found(request)
+        _, entry = await self._find_target(request)
         text = document.get("RetainUntilDate")
         if not text and not document.get("Mode"):
             mode, until = "", None
         else:
-            mode, until = _mode(document.get("Mode")), _date(text)
+            mode, until = _parse_mode(document.get("Mode")), _parse_date(text)
         await self._client.lock(entry.key, entry.version, mode, until, bypass=may_bypass(request))
         return S3Response()
 
     async def get_hold(self, request: S3Request) -> S3Response:
-        """GET /bucket/key?legal-hold"""
-        _, entry = await self._found(request)
+        """Handle GetObjectLegalHold (GET /bucket/key?legal-hold)."""
+        _, entry = await self._find_target(request)
         held = (await self._client.find_lock(entry.version)).hold
         return S3Response.document("LegalHold", {"Status": "ON" if held else "OFF"})
 
     async def put_hold(self, request: S3Request) -> S3Response:
-        """PUT /bucket/key?legal-hold"""
+        """Handle PutObjectLegalHold (PUT /bucket/key?legal-hold)."""
         status = (await request.document("LegalHold")).get("Status")
         if status not in ("ON", "OFF"):
-            raise S3Error("MalformedXML", "The status of a legal hold is ON or OFF")
-        if status == "OFF" and request.access.can:  # who may not delete may not make it possible, either
+            raise S3Error("MalformedXML", "The status of a legal hold must be ON or OFF")
+        if status == "OFF" and request.access.can:  # an add-only access key must not make a version deletable
             raise access_denied()
-        _, entry = await self._found(request)
+        _, entry = await self._find_target(request)
         await self._client.lock(entry.key, entry.version, hold=int(status == "ON"))
         return S3Response()
 
 
-def _written_date(until_ms: int) -> str:
+def _format_date(until_ms: int) -> str:
     return datetime.fromtimestamp(until_ms / 1000, UTC).strftime("%Y-%m-%dT%H:%M:%S.%f")[:-3] + "Z"

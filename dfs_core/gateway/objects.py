@@ -1,4 +1,4 @@
-"""Objects: put, get, copy and delete, with conditions, ranges and versions."""
+"""The S3 object operations: put, get, copy and delete, with conditions, ranges and versions."""
 
 from __future__ import annotations
 
@@ -42,15 +42,20 @@ _SHORT_BYTES = 64 * 1024
 
 
 class Objects:
+    """Handles the S3 operations that read, write, copy and delete objects."""
+
     def __init__(self, client: Client, buckets: Buckets, listings: Listings) -> None:
         self._client, self._buckets, self._listings = client, buckets, listings
         self.locks = Locks(client, buckets, self.find)
-        self._resending = ReplayBuffer()
+        self._replay_buffer = ReplayBuffer()
 
-    # -- which version is meant
+    # -- resolving versions
 
     async def find(self, bucket: Bucket, key: str, version_id: str = "") -> KeyEntry:
-        """The version that is meant, which is no removal. S3Error: there is none."""
+        """Return the version `version_id` of an object, or its current version if no id is given.
+
+        Raises S3Error if the version does not exist or is a delete marker.
+        """
         if version_id:
             entry = await self._version(bucket, key, version_id)
             if entry.removed:
@@ -61,18 +66,18 @@ class Objects:
             return (await self._client.find(store_key(bucket.name, key)))[0]
         except KeyNotFound:
             shown = await self._listings.shown_versions(bucket, key) if bucket.spans else []
-            removal = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0].version)} if shown else {}
-            raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key}, removal) from None
+            marker_headers = {"x-amz-delete-marker": "true", **bucket.id_header(shown[0].version)} if shown else {}
+            raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key}, marker_headers) from None
 
     async def _version(self, bucket: Bucket, key: str, version_id: str) -> KeyEntry:
-        """The version with this id, which may be a removal."""
+        """Return the version with this id, which may be a delete marker. Raises S3Error if there is none."""
         stored = store_key(bucket.name, key)
         if version_id == NULL:
             for entry in await self._listings.shown_versions(bucket, key):
                 if not bucket.has_id(entry.version):
                     return entry
         elif not version_id.isascii() or not version_id.isdigit() or len(version_id) > 18:
-            for entry in await self._listings.shown_versions(bucket, key):  # programs may know it from there
+            for entry in await self._listings.shown_versions(bucket, key):  # an imported version keeps its old id too
                 if entry.attributes.get(VERSION_THERE) == version_id:
                     return entry
             raise S3Error("InvalidArgument", "Invalid version id specified")
@@ -88,10 +93,10 @@ class Objects:
     # -- reading
 
     async def get(self, request: S3Request) -> S3Response:
-        """GET and HEAD /bucket/key"""
+        """Handle GetObject and HeadObject (GET and HEAD /bucket/key)."""
         bucket = await self._buckets.get(request.bucket)
         key, version_id = request.key, request.query.get("versionId", "")
-        if request.anyone == frozenset(("OBJECTS",)):  # who may not list learns nothing of other keys
+        if request.anyone == frozenset(("OBJECTS",)):  # without list permission, do not reveal which keys exist
             try:
                 await self.find(bucket, key)
             except S3Error:
@@ -101,16 +106,16 @@ class Objects:
             request.method == "GET" and not version_id and "range" not in headers and "partNumber" not in request.query
         )
         async with AsyncExitStack() as opened:
-            if simple:  # one question to the node answers it all
+            if simple:  # one request to the node returns the entry and, if it is small, the content
                 try:
                     entry, content = await self._client.find(store_key(bucket.name, key), small=True)
                 except KeyNotFound:
                     await self.find(bucket, key)
                     raise
-                return await self._answer(request, bucket, entry, opened, content)
-            return await self._answer(request, bucket, await self.find(bucket, key, version_id), opened)
+                return await self._respond(request, bucket, entry, opened, content)
+            return await self._respond(request, bucket, await self.find(bucket, key, version_id), opened)
 
-    async def _answer(
+    async def _respond(
         self,
         request: S3Request,
         bucket: Bucket,
@@ -118,8 +123,10 @@ class Objects:
         opened: AsyncExitStack,
         content: bytes = b"",
     ) -> S3Response:
-        """The answer for a version. `content`: all of it, if that is known already. What is in `opened` goes over to
-        its stream, if it has one.
+        """Build the GetObject or HeadObject response for the version `entry`.
+
+        `content` is the whole object, if the node has already returned it. If the response is streamed, the stream
+        takes over the resources in `opened`.
         """
         request.may_use_version(entry.version)
         request.may_read(entry.attributes.get(metadata.ACL, ""))
@@ -140,23 +147,23 @@ class Objects:
                 else {}
             )
             headers = {name: value for name, value in headers.items() if name not in checksums.HEADERS} | kept
-        answer = S3Response(206 if span is not None else 200, headers, size=end - start)
+        response = S3Response(206 if span is not None else 200, headers, size=end - start)
         if request.method == "GET" and end > start:
             if content:
-                answer.body = content[start:end]
-                return answer
+                response.body = content[start:end]
+                return response
             reading = self._client.retrieve_stream(entry.key, version=entry.version, start=start, end=end)
             retrieval = await opened.enter_async_context(reading)
             if retrieval.content:
-                answer.body = retrieval.content
+                response.body = retrieval.content
             else:
-                answer.stream = self._blocks(retrieval, opened.pop_all())
-        return answer
+                response.stream = self._blocks(retrieval, opened.pop_all())
+        return response
 
     async def _blocks(self, retrieval: Retrieval, opened: AsyncExitStack) -> AsyncIterator[memoryview]:
-        """The bytes; the last block only once the hash of the file was found right.
+        """Yield the blocks of a download. The last block is held back until the file's hash has been verified.
 
-        If the node ends meanwhile, another one sends the rest.
+        If the node is lost during the download, the rest is read from another node.
         """
         entry, at, end = retrieval.entry, retrieval.start, retrieval.start + retrieval.length
         while True:
@@ -171,10 +178,13 @@ class Objects:
                     raise
             opened = AsyncExitStack()
             rest = partial(self._client.retrieve_stream, entry.key, version=entry.version, start=at, end=end)
-            retrieval = await lasting(lambda: opened.enter_async_context(rest()))  # noqa: B023 - called at once
+            retrieval = await lasting(lambda: opened.enter_async_context(rest()))  # noqa: B023 - not called later
 
     async def _span(self, request: S3Request, entry: KeyEntry, headers: dict[str, str]) -> tuple[int, int] | None:
-        """The requested bytes; None: all."""
+        """Return the (start, end) that `partNumber` or the Range header selects, or None for the whole object.
+
+        For a part of a multipart object, also add x-amz-mp-parts-count to the response `headers`.
+        """
         if "partNumber" in request.query:
             number = request.number("partNumber", 0, 10_001)
             sizes = (await self._client.stat(entry.key, entry.version, holders=False)).parts or [entry.size]
@@ -191,24 +201,26 @@ class Objects:
         return metadata.byte_range(text, entry.size)
 
     async def attributes(self, request: S3Request) -> S3Response:
-        """GET /bucket/key?attributes"""
-        bucket, entry = await self._named(request)
+        """Handle GetObjectAttributes (GET /bucket/key?attributes)."""
+        bucket, entry = await self._find_target(request)
         wanted = {one.strip() for one in request.headers.get("x-amz-object-attributes", "").split(",")}
         if not wanted - {""}:
-            raise S3Error("InvalidArgument", "x-amz-object-attributes must name what is wanted")
+            raise S3Error("InvalidArgument", "x-amz-object-attributes must list at least one attribute")
         value: dict[str, Value] = {}
         if "ETag" in wanted:
             value["ETag"] = metadata.etag_of(entry).strip('"')
-        sums: dict[str, Value] = {
+        checksum_values: dict[str, Value] = {
             checksums.ELEMENTS[header]: text
             for header, text in entry.attributes.items()
             if header in checksums.ELEMENTS
         }
-        if "Checksum" in wanted and sums:
-            value["Checksum"] = sums | {"ChecksumType": entry.attributes.get("x-amz-checksum-type", "FULL_OBJECT")}
+        if "Checksum" in wanted and checksum_values:
+            value["Checksum"] = checksum_values | {
+                "ChecksumType": entry.attributes.get("x-amz-checksum-type", "FULL_OBJECT")
+            }
         sizes = (await self._client.stat(entry.key, entry.version, holders=False)).parts
         if not sizes and "-" in entry.attributes.get("etag", ""):
-            sizes = [entry.size]  # an upload of one part
+            sizes = [entry.size]  # a multipart upload with a single part
         if "ObjectParts" in wanted and sizes:
             value["ObjectParts"] = _object_parts(request, entry, sizes)
         if "StorageClass" in wanted:
@@ -218,56 +230,56 @@ class Objects:
         headers = {"last-modified": metadata.headers_of(entry, checksums=False)["last-modified"]}
         return S3Response.document("GetObjectAttributesResponse", value, headers | bucket.id_header(entry.version))
 
-    async def _named(self, request: S3Request) -> tuple[Bucket, KeyEntry]:
-        """The version that a request names, and its bucket."""
+    async def _find_target(self, request: S3Request) -> tuple[Bucket, KeyEntry]:
+        """Return the bucket and the object version that a request refers to."""
         bucket = await self._buckets.get(request.bucket)
         entry = await self.find(bucket, request.key, request.query.get("versionId", ""))
         request.may_use_version(entry.version)
         return bucket, entry
 
     async def get_acl(self, request: S3Request) -> S3Response:
-        """GET /bucket/key?acl"""
-        _, entry = await self._named(request)
+        """Handle GetObjectAcl (GET /bucket/key?acl)."""
+        _, entry = await self._find_target(request)
         acl = entry.attributes.get(metadata.ACL, "")
         return acl_document({PUBLIC_READ: ["READ"], PUBLIC_WRITE: ["READ", "WRITE"]}.get(acl, []))
 
     async def get_tagging(self, request: S3Request) -> S3Response:
-        """GET /bucket/key?tagging"""
-        bucket, entry = await self._named(request)
+        """Handle GetObjectTagging (GET /bucket/key?tagging)."""
+        bucket, entry = await self._find_target(request)
         return S3Response.document("Tagging", tag_set(entry.attributes), bucket.id_header(entry.version))
 
     async def restore(self, request: S3Request) -> S3Response:
-        """POST /bucket/key?restore. There is nothing to do: archived objects can be read like all others."""
+        """Handle RestoreObject (POST /bucket/key?restore). This is a no-op: archived objects are always readable."""
         if request.body.size:
             wanted = await request.document("RestoreRequest")
             if wanted.all("SelectParameters") or wanted.all("OutputLocation"):
                 raise not_offered("Selecting from an archived object")
-        _, entry = await self._named(request)
+        _, entry = await self._find_target(request)
         if metadata.storage_class(entry) not in metadata.ARCHIVES:
             raise S3Error("InvalidObjectState", "Restore is not allowed for the object's current storage class")
         return S3Response()
 
     async def set_tagging(self, request: S3Request) -> S3Response:
-        """PUT and DELETE /bucket/key?tagging"""
+        """Handle PutObjectTagging and DeleteObjectTagging (PUT and DELETE /bucket/key?tagging)."""
         deletes = request.method == "DELETE"
         tags = {} if deletes else read_tags(await request.document("Tagging"), "object")
         return await self.change(request, {TAGGING: written_tags(tags)}, 204 if deletes else 200)
 
     async def set_acl(self, request: S3Request, acl: str) -> S3Response:
-        """PUT /bucket/key?acl"""
+        """Handle PutObjectAcl (PUT /bucket/key?acl)."""
         return await self.change(request, {metadata.ACL: acl})
 
     async def change(self, request: S3Request, changes: Mapping[str, str], status: int = 200) -> S3Response:
-        """Change attributes of an object; empty ones are removed. This makes a new version, as any change.
+        """Apply `changes` to the attributes of an object's current version. An empty value removes the attribute.
 
-        It is locked like the one before.
+        Like any change, this creates a new version. It gets the same Object Lock settings as the previous one.
         """
         bucket = await self._buckets.get(request.bucket)
         version_id = request.query.get("versionId", "")
         entry = await self.find(bucket, request.key, version_id)
         request.may_use_version(entry.version)
         if version_id and entry.version != (await self.find(bucket, request.key)).version:
-            raise not_offered("Changing what is known of an older version")
+            raise not_offered("Changing the tags or ACL of a noncurrent version")
         attributes = {name: text for name, text in {**entry.attributes, **changes}.items() if text}
         if attributes != entry.attributes:
             attributes.pop(IMPORTED, None)  # so that another import does not undo the change
@@ -289,18 +301,22 @@ class Objects:
     # -- writing
 
     async def put(self, request: S3Request) -> S3Response:
-        """PUT /bucket/key"""
+        """Handle PutObject (PUT /bucket/key)."""
         metadata.check_offered(request.headers)
         bucket = await self._buckets.get(request.bucket)
         attributes = bucket.defaults | metadata.attributes_of(request.headers)
         lock = wanted_lock(request.headers, bucket)
-        if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # although the client sent none
+        if 0 <= request.body.size <= metadata.MD5_BYTES_MAX:  # compute the MD5 even if the client sent none
             request.body.also("md5")
         stored = await self.store(request, bucket, new_key(bucket.name, request.key), attributes)
         await self.locks.store(stored, lock)
         headers = {"etag": f'"{attributes.get("etag") or metadata.opaque_etag(stored.hash)}"'}
-        sums = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
-        headers |= sums | ({"x-amz-checksum-type": "FULL_OBJECT"} if sums else {}) | metadata.encryption_of(attributes)
+        checksum_values = {name: value for name, value in attributes.items() if name in checksums.HEADERS}
+        headers |= (
+            checksum_values
+            | ({"x-amz-checksum-type": "FULL_OBJECT"} if checksum_values else {})
+            | metadata.encryption_of(attributes)
+        )
         return S3Response(headers=headers | bucket.new_id_header(stored.version))
 
     async def store(
@@ -312,7 +328,10 @@ class Objects:
         *,
         seen: Callable[[bytes], None] = lambda _: None,
     ) -> FileStored:
-        """Store the body of the request; `attributes` gets what is known at its end. `seen` gets each block."""
+        """Store the request body under the dfs key `key`, and call `on_block` with each block.
+
+        Once the body has been read, its ETag and checksum are added to `attributes`.
+        """
         body = request.body
 
         async def blocks() -> AsyncIterator[bytes]:
@@ -322,7 +341,7 @@ class Objects:
             attributes.update(metadata.facts_of_body(body))
 
         expects = await self.expected(request, bucket)
-        if 0 <= body.size <= _SHORT_BYTES:  # its digests are known before the store, which is then one message
+        if 0 <= body.size <= _SHORT_BYTES:  # read a short body first, so that the upload is a single message
             data = b"".join([block async for block in blocks()])
             with conditions():
                 return await self._client.store(
@@ -334,7 +353,7 @@ class Objects:
                     expects=expects,
                 )
         with conditions():
-            return await self._resending.send(
+            return await self._replay_buffer.send(
                 blocks(),
                 lambda sent: self._client.store_stream(
                     sent,
@@ -348,7 +367,11 @@ class Objects:
             )
 
     async def expected(self, request: S3Request, bucket: Bucket) -> int:
-        """Which version must be current for the conditions of a write: -1 any, 0 none. S3Error: it is not."""
+        """Check If-Match and If-None-Match for a write, and return the version that must still be current at commit.
+
+        Returns -1 if the write is unconditional, and 0 if the object must not exist. Raises S3Error if a condition
+        fails.
+        """
         match, none_match = request.headers.get("if-match"), request.headers.get("if-none-match")
         if match is None and none_match is None:
             return -1
@@ -365,7 +388,7 @@ class Objects:
         return entry.version
 
     async def copy(self, request: S3Request) -> S3Response:
-        """PUT /bucket/key with x-amz-copy-source: no byte is moved."""
+        """Handle CopyObject (PUT /bucket/key with x-amz-copy-source). The copy shares the source's chunks."""
         headers = request.headers
         metadata.check_offered(headers)
         bucket, source = await self._buckets.get(request.bucket), await self.source(request)
@@ -416,7 +439,10 @@ class Objects:
         return S3Response(later=copied())
 
     async def source(self, request: S3Request) -> tuple[KeyEntry, Bucket]:
-        """The version that a copy is made of, and its bucket. `Rights` has found that it may be read."""
+        """Return the source version of a copy request, and its bucket. `Authorizer` has already checked read access.
+
+        Raises S3Error if the source does not exist or an x-amz-copy-source-if-* condition fails.
+        """
         source = request.source
         assert source is not None
         bucket = await self._buckets.get(source.bucket)
@@ -429,25 +455,26 @@ class Objects:
     # -- deleting
 
     async def delete(self, request: S3Request) -> S3Response:
-        """DELETE /bucket/key"""
+        """Handle DeleteObject (DELETE /bucket/key)."""
         if any(name in request.headers for name in ("x-amz-if-match-size", "x-amz-if-match-last-modified-time")):
-            raise not_offered("A condition for deleting other than If-Match")
+            raise not_offered("A delete condition other than If-Match")
         bucket = await self._buckets.get(request.bucket)
         version_id, match = request.query.get("versionId", ""), request.headers.get("if-match")
-        removal, version = await self._remove(bucket, request.key, version_id, match, bypass=may_bypass(request))
+        is_marker, version = await self._remove(bucket, request.key, version_id, match, bypass=may_bypass(request))
         headers = {"x-amz-version-id": version} if version else {}
-        return S3Response(204, headers | ({"x-amz-delete-marker": "true"} if removal else {}))
+        return S3Response(204, headers | ({"x-amz-delete-marker": "true"} if is_marker else {}))
 
     async def _remove(
         self, bucket: Bucket, key: str, version_id: str, match: str | None, *, bypass: bool
     ) -> tuple[bool, str]:
-        """Remove a key, or one version for ever. Whether a removal was made or deleted, and the id of the version.
+        """Delete an object, or permanently delete its version `version_id`.
 
-        `match`: only if the current version has this tag.
+        Returns whether a delete marker was created or deleted, and the version id to report. If `match` is given, the
+        object is deleted only if its current version has that ETag.
         """
         stored = store_key(bucket.name, key)
         if version_id and match is not None:
-            raise not_offered("A condition for deleting a version")
+            raise not_offered("A conditional delete of a specific version")
         if version_id and bucket.status:
             try:
                 entry = await self._version(bucket, key, version_id)
@@ -463,14 +490,14 @@ class Objects:
             )
         if match is not None:
             await self._remove_matching(bucket, key, match)
-        elif not await self._remove_current(stored) and not (bucket.status and await self._mark(stored)):
+        elif not await self._remove_current(stored) and not (bucket.status and await self._add_delete_marker(stored)):
             return False, ""
         if not bucket.status:
             return False, ""
-        return True, await self._newest_removal(bucket, stored)
+        return True, await self._newest_marker_id(bucket, stored)
 
     async def _remove_current(self, keys: str | list[str]) -> bool:
-        """Whether there was something to remove. If the node is lost meanwhile, another one goes on."""
+        """Delete the dfs keys `keys`, and return whether any existed. If the node is lost, finish on another node."""
         try:
             return bool((await self._client.remove(keys)).removed)
         except PeerUnreachable as error:
@@ -480,8 +507,10 @@ class Objects:
         return any([await self._finish_removal(key, lost) for key in ([keys] if isinstance(keys, str) else keys)])
 
     async def _finish_removal(self, key: str, lost: PeerUnreachable) -> bool:
-        """Remove a key that a lost node may have removed, but nothing that was stored since. `lost` is raised if it is
-        unknown which of them is there.
+        """Finish a deletion that was sent to a node that was then lost, and return whether the key has any versions.
+
+        If the history shows that the current version may have been uploaded after the deletion, keep it and raise
+        `lost`.
         """
         try:
             entries = (await self._client.page_history(key, 0, 2)).entries
@@ -497,8 +526,8 @@ class Objects:
             raise lost from None
         return True
 
-    async def _mark(self, stored: str) -> bool:
-        """Add a removal to a key that has no content. False: a node runs an older dfs."""
+    async def _add_delete_marker(self, stored: str) -> bool:
+        """Add a delete marker to a key that has no current version. Returns False if a node's release is too old."""
         try:
             await self._client.mark_removed(stored)
         except Refused as error:
@@ -508,26 +537,30 @@ class Objects:
         return True
 
     async def _remove_matching(self, bucket: Bucket, key: str, match: str) -> None:
-        """Remove a key if its tag matches. S3Error: it does not, or another request was faster.
+        """Delete an object if its ETag matches. Raises S3Error if it does not, or if the object changes concurrently.
 
-        The log removes a certain version only together with moving it, so it goes to a hidden key that is then purged.
+        The log can remove a specific version only by moving it, so the version is moved to a hidden key and purged
+        there.
         """
         entry = await self.find(bucket, key)
         stored = store_key(bucket.name, key)
         if entry.key != stored and (await self._client.page_history(stored, limit=1)).entries[0].key == stored:
-            raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key})  # only another Unicode form is
+            # The key itself is deleted; `find` returned the same name in another Unicode form.
+            raise S3Error("NoSuchKey", "The specified key does not exist", {"Key": key})
         if not metadata.matches(match, metadata.etag_of(entry)):
             raise precondition_failed()
         hidden = f"{uploads_into(bucket.name)}{secrets.token_hex(16)}/removed"
         try:
             await self._client.move(entry.key, hidden, entry.version)
         except (Refused, VersionNotFound):
-            raise S3Error("ConditionalRequestConflict", "The object was changed meanwhile; try again") from None
-        with suppress(DfsError):  # it is removed; the cluster purges what is left here after a week
+            raise S3Error(
+                "ConditionalRequestConflict", "The object was changed by another request; try again"
+            ) from None
+        with suppress(DfsError):  # the object is deleted; the cluster purges leftovers after a week
             await self._client.remove(hidden, purge=True)
 
-    async def _newest_removal(self, bucket: Bucket, stored: str) -> str:
-        """Its id. Others may have stored newer versions since."""
+    async def _newest_marker_id(self, bucket: Bucket, stored: str) -> str:
+        """Return the version id of a key's newest delete marker, or "". Newer versions may have been uploaded since."""
         before = 0
         while entries := (await self._client.page_history(stored, before, 1)).entries:
             if entries[0].removed:
@@ -536,7 +569,7 @@ class Objects:
         return ""
 
     async def delete_many(self, request: S3Request) -> S3Response:
-        """POST /bucket?delete"""
+        """Handle DeleteObjects (POST /bucket?delete)."""
         bucket = await self._buckets.get(request.bucket)
         document = await request.document("Delete")
         wanted = [
@@ -544,11 +577,11 @@ class Objects:
             for each in document.all("Object")
         ]
         if not 0 < len(wanted) <= _DELETES_MAX:
-            raise S3Error("MalformedXML", f"A request deletes 1 to {_DELETES_MAX} objects")
-        if not all(key for key, *_ in wanted):  # it would be the bucket's own entry
+            raise S3Error("MalformedXML", f"A delete request must list 1 to {_DELETES_MAX} objects")
+        if not all(key for key, *_ in wanted):  # an empty key would delete the bucket's own folder entry
             raise S3Error("MalformedXML", "Each object to delete needs a key")
         if any(each.get(name) for each in document.all("Object") for name in ("Size", "LastModifiedTime")):
-            raise not_offered("A condition for deleting other than ETag")
+            raise not_offered("A delete condition other than ETag")
         may_delete = request.deletes or request.may_delete
         judged(store_key(bucket.name, key) for key, version, _ in wanted if may_delete(key, version))
         deleted: list[Value] = []
@@ -563,14 +596,14 @@ class Objects:
                 await self._remove_current([store_key(bucket.name, key) for key, *_ in wanted])
             deleted = [{"Key": key} for key, *_ in wanted]
         else:
-            at_once = asyncio.Semaphore(16)
+            slots = asyncio.Semaphore(16)
 
             bypass = may_bypass(request)
 
             async def one(key: str, version_id: str, match: str | None) -> None:
-                async with at_once:
+                async with slots:
                     try:
-                        removal, version = await self._remove(bucket, key, version_id, match, bypass=bypass)
+                        is_marker, version = await self._remove(bucket, key, version_id, match, bypass=bypass)
                     except (DfsError, S3Error) as error:
                         failure = error if isinstance(error, S3Error) else s3_error(error)
                         errors.append(
@@ -580,7 +613,7 @@ class Objects:
                 done: dict[str, Value] = {"Key": key}
                 if version_id:
                     done["VersionId"] = version_id
-                if removal:
+                if is_marker:
                     done |= {"DeleteMarker": True, "DeleteMarkerVersionId": version}
                 deleted.append(done)
 
@@ -591,7 +624,7 @@ class Objects:
 
 @contextmanager
 def conditions() -> Iterator[None]:
-    """Convert VersionChanged to the S3 error of a failed condition."""
+    """Convert VersionChanged to the S3 error PreconditionFailed."""
     try:
         yield
     except VersionChanged:
@@ -604,20 +637,20 @@ def precondition_failed() -> S3Error:
 
 def _object_parts(request: S3Request, entry: KeyEntry, sizes: list[int]) -> dict[str, Value]:
     after = request.headers.get("x-amz-part-number-marker", "0")
-    most = request.headers.get("x-amz-max-parts", "1000")
-    if not (after.isascii() and after.isdigit() and most.isascii() and most.isdigit()):
+    max_parts = request.headers.get("x-amz-max-parts", "1000")
+    if not (after.isascii() and after.isdigit() and max_parts.isascii() and max_parts.isdigit()):
         raise S3Error("InvalidArgument", "x-amz-max-parts and x-amz-part-number-marker must be numbers")
-    first, end = int(after), min(int(after) + min(int(most), 1000), len(sizes))
+    first, end = int(after), min(int(after) + min(int(max_parts), 1000), len(sizes))
     parts: list[Value] = []
     for number in range(first + 1, end + 1):
         digest = metadata.checksum_of_part(entry, number)
-        sums = {checksums.ELEMENTS[header]: text for header, text in digest.items()}
-        parts.append({"PartNumber": number, "Size": sizes[number - 1], **sums})
+        checksum_values = {checksums.ELEMENTS[header]: text for header, text in digest.items()}
+        parts.append({"PartNumber": number, "Size": sizes[number - 1], **checksum_values})
     return {
         "PartsCount": len(sizes),
         "PartNumberMarker": first,
         "NextPartNumberMarker": end,
-        "MaxParts": min(int(most), 1000),
+        "MaxParts": min(int(max_parts), 1000),
         "IsTruncated": end < len(sizes),
         "Part": parts,
     }

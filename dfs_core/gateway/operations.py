@@ -1,6 +1,7 @@
-"""All operations of the endpoint, and the action that each needs, as policies name it.
+"""The table of all S3 operations that the gateway supports, with the policy action that each requires.
 
-An operation is a method and a subresource, of a bucket or of an object. What is not here is not carried out.
+An operation is identified by its target (bucket or object), HTTP method and subresource. An operation that is not in
+this table is never executed.
 """
 
 from __future__ import annotations
@@ -8,29 +9,29 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 BUCKET, OBJECT = "bucket", "object"
-FIXED = ("accelerate", "logging", "notification", "requestPayment")  # the same for all buckets, and can be set to that
-LISTED = ("analytics", "intelligent-tiering", "inventory", "metrics")  # configurations of which there are none
+FIXED = ("accelerate", "logging", "notification", "requestPayment")  # fixed values; a PUT may only repeat them
+LISTED = ("analytics", "intelligent-tiering", "inventory", "metrics")  # lists of configurations, always empty
 ABSENT = ("replication", "website")
 SETTABLE = ("cors", "encryption", "lifecycle", "ownershipControls", "publicAccessBlock", "tagging")
-_NAMES = {  # of a bucket's settings in the actions Get… and Put…, where this is not Bucket and the subresource
+_NAMES = {  # subresource -> its name in Get… and Put… actions, where that is not "bucket" plus the subresource
     "encryption": "encryptionconfiguration",
     "lifecycle": "lifecycleconfiguration",
     "object-lock": "bucketobjectlockconfiguration",
 }
 
 
-def _of_settings() -> Iterator[tuple[tuple[str, str, str], str]]:
+def _setting_actions() -> Iterator[tuple[tuple[str, str, str], str]]:
     own = ("acl", "object-lock", "policy", "versioning", *SETTABLE)
-    for what in (*own, *FIXED, *LISTED, *ABSENT, "location", "policyStatus"):
-        yield (BUCKET, "GET", what), f"get{_named(what)}"
-    for what in (*own, *FIXED):
-        yield (BUCKET, "PUT", what), f"put{_named(what)}"
-    for what in (*SETTABLE, *LISTED, *ABSENT):
-        yield (BUCKET, "DELETE", what), f"put{_named(what)}"
+    for subresource in (*own, *FIXED, *LISTED, *ABSENT, "location", "policyStatus"):
+        yield (BUCKET, "GET", subresource), f"get{_action_suffix(subresource)}"
+    for subresource in (*own, *FIXED):
+        yield (BUCKET, "PUT", subresource), f"put{_action_suffix(subresource)}"
+    for subresource in (*SETTABLE, *LISTED, *ABSENT):
+        yield (BUCKET, "DELETE", subresource), f"put{_action_suffix(subresource)}"
 
 
-def _named(what: str) -> str:
-    return _NAMES.get(what, f"bucket{what.replace('-', '').lower()}")
+def _action_suffix(subresource: str) -> str:
+    return _NAMES.get(subresource, f"bucket{subresource.replace('-', '').lower()}")
 
 
 ACTIONS: dict[tuple[str, str, str], str] = {
@@ -40,9 +41,9 @@ ACTIONS: dict[tuple[str, str, str], str] = {
     (BUCKET, "DELETE", ""): "deletebucket",
     (BUCKET, "GET", "versions"): "listbucketversions",
     (BUCKET, "GET", "uploads"): "listbucketmultipartuploads",
-    (BUCKET, "POST", "delete"): "deleteobject",  # of each key that the body names
+    (BUCKET, "POST", "delete"): "deleteobject",  # checked for each key in the body
     (BUCKET, "DELETE", "policy"): "deletebucketpolicy",
-    **dict(_of_settings()),
+    **dict(_setting_actions()),
     (OBJECT, "GET", ""): "getobject",
     (OBJECT, "HEAD", ""): "getobject",
     (OBJECT, "PUT", ""): "putobject",

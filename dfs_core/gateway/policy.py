@@ -1,7 +1,7 @@
-"""Bucket policies: who may do what with a bucket and its objects, and under which conditions.
+"""Parse and evaluate S3 bucket policies.
 
-A policy is read completely before it is accepted: what could not be enforced is refused. Judging a request is a pure
-function of the policy and the facts of the request.
+A policy is validated completely before it is accepted, and anything that the gateway could not enforce is rejected.
+Evaluation is a pure function of the policy and the request's values for the condition keys.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ _LISTS = frozenset(("listbucket", "listbucketversions"))
 _WRITES = frozenset(("putobject",))
 _ACLS = frozenset(("putobject", "putobjectacl"))
 
-# Actions of the bucket, and of its objects. Those of objects are called otherwise if the request names a version.
-_OF_BUCKET = _LISTS | {
+# Bucket actions, then object actions. Some object actions have another name if the request specifies a version.
+_BUCKET_ACTIONS = _LISTS | {
     "createbucket",
     "deletebucket",
     "deletebucketpolicy",
@@ -52,7 +52,7 @@ _OF_BUCKET = _LISTS | {
     "putencryptionconfiguration",
     "putlifecycleconfiguration",
 }
-VERSIONED = {  # as the action is called for a version that the request names
+VERSIONED = {  # action -> its name if the request specifies a version id
     "deleteobject": "deleteobjectversion",
     "deleteobjecttagging": "deleteobjectversiontagging",
     "getobject": "getobjectversion",
@@ -62,7 +62,7 @@ VERSIONED = {  # as the action is called for a version that the request names
     "putobjectacl": "putobjectversionacl",
     "putobjecttagging": "putobjectversiontagging",
 }
-_OF_OBJECTS = frozenset((*VERSIONED, *VERSIONED.values())) | {
+_OBJECT_ACTIONS = frozenset((*VERSIONED, *VERSIONED.values())) | {
     "abortmultipartupload",
     "bypassgovernanceretention",
     "getobjectlegalhold",
@@ -78,7 +78,7 @@ _TAGGED = frozenset(name for name in (*VERSIONED, *VERSIONED.values()) if not na
 } | {"deleteobjectversiontagging"}
 
 EXISTING_TAG, REQUEST_TAG = "s3:existingobjecttag/", "s3:requestobjecttag/"
-# What a condition may ask for, and the actions that know it; None: all.
+# Supported condition keys, each with the actions that it applies to. None means all actions.
 CONDITION_KEYS: dict[str, frozenset[str] | None] = {
     "aws:currenttime": None,
     "aws:referer": None,
@@ -109,21 +109,21 @@ def _is_true(text: str) -> bool:
     return text.lower() == "true"
 
 
-_TESTS: dict[str, Callable[[str, str], bool]] = {  # whether what the request has fits what the condition names
-    "stringequals": lambda has, wanted: one_spelling(has) == one_spelling(wanted),
-    "stringequalsignorecase": lambda has, wanted: one_spelling(has).casefold() == one_spelling(wanted).casefold(),
-    "stringlike": lambda has, wanted: fits(wanted, has),
-    "bool": lambda has, wanted: _is_true(has) == _is_true(wanted),
-    "ipaddress": lambda has, wanted: ip_address(has) in ip_network(wanted, strict=False),
-    "numericequals": lambda has, wanted: float(has) == float(wanted),
-    "numericlessthan": lambda has, wanted: float(has) < float(wanted),
-    "numericlessthanequals": lambda has, wanted: float(has) <= float(wanted),
-    "numericgreaterthan": lambda has, wanted: float(has) > float(wanted),
-    "numericgreaterthanequals": lambda has, wanted: float(has) >= float(wanted),
-    "datelessthan": lambda has, wanted: _instant(has) < _instant(wanted),
-    "datelessthanequals": lambda has, wanted: _instant(has) <= _instant(wanted),
-    "dategreaterthan": lambda has, wanted: _instant(has) > _instant(wanted),
-    "dategreaterthanequals": lambda has, wanted: _instant(has) >= _instant(wanted),
+_OPERATORS: dict[str, Callable[[str, str], bool]] = {  # operator -> test(request's value, policy's value)
+    "stringequals": lambda actual, wanted: one_spelling(actual) == one_spelling(wanted),
+    "stringequalsignorecase": lambda actual, wanted: one_spelling(actual).casefold() == one_spelling(wanted).casefold(),
+    "stringlike": lambda actual, wanted: fits(wanted, actual),
+    "bool": lambda actual, wanted: _is_true(actual) == _is_true(wanted),
+    "ipaddress": lambda actual, wanted: ip_address(actual) in ip_network(wanted, strict=False),
+    "numericequals": lambda actual, wanted: float(actual) == float(wanted),
+    "numericlessthan": lambda actual, wanted: float(actual) < float(wanted),
+    "numericlessthanequals": lambda actual, wanted: float(actual) <= float(wanted),
+    "numericgreaterthan": lambda actual, wanted: float(actual) > float(wanted),
+    "numericgreaterthanequals": lambda actual, wanted: float(actual) >= float(wanted),
+    "datelessthan": lambda actual, wanted: _instant(actual) < _instant(wanted),
+    "datelessthanequals": lambda actual, wanted: _instant(actual) <= _instant(wanted),
+    "dategreaterthan": lambda actual, wanted: _instant(actual) > _instant(wanted),
+    "dategreaterthanequals": lambda actual, wanted: _instant(actual) >= _instant(wanted),
 }
 _OPPOSITES = {
     "stringnotequals": "stringequals",
@@ -132,8 +132,8 @@ _OPPOSITES = {
     "notipaddress": "ipaddress",
     "numericnotequals": "numericequals",
 }
-_EXAMPLES = {"bool": "true", "numeric": "1", "date": "2026-01-01", "ipaddress": "127.0.0.1"}  # to try a test with
-_NETWORK_BITS_MIN = 8  # of an IP network: as many have 10.0.0.0/8 and fd00::/8
+_EXAMPLES = {"bool": "true", "numeric": "1", "date": "2026-01-01", "ipaddress": "127.0.0.1"}  # to validate values
+_NETWORK_BITS_MIN = 8  # shortest network prefix that does not count as public, as in 10.0.0.0/8 and fd00::/8
 _TYPES = {
     "aws:securetransport": "bool",
     "aws:sourceip": "ipaddress",
@@ -149,15 +149,18 @@ def _pattern(text: str) -> re.Pattern[str]:
 
 
 def fits(pattern: str, text: str) -> bool:
-    """Whether `text` is like the pattern, in which `*` stands for any text and `?` for any character.
+    """Return whether `text` matches `pattern`, in which `*` matches any text and `?` matches any one character.
 
-    Their Unicode normal forms do not matter, as for a node that looks for a key.
+    Unicode normalization is ignored, as it is when a node looks up a key.
     """
     return _pattern(pattern).fullmatch(one_spelling(text)) is not None
 
 
 class Condition(NamedTuple):
-    """`name`: the fact that it is about, such as `aws:sourceip`. `operator`: "null", or one of `_TESTS`."""
+    """One condition of a policy statement.
+
+    `name` is the condition key, such as `aws:sourceip`. `operator` is "null" or a key of `_OPERATORS`.
+    """
 
     name: str
     operator: str
@@ -167,26 +170,30 @@ class Condition(NamedTuple):
 
     @property
     def names_networks(self) -> bool:
-        """Whether it holds only for some IP addresses, and not for a large part of all."""
+        """Whether the condition limits access to specific IP networks, none of them larger than a /8."""
         if self.operator != "ipaddress" or self.negated or self.if_exists:
             return False
         return all(ip_network(value, strict=False).prefixlen >= _NETWORK_BITS_MIN for value in self.values)
 
-    def holds(self, fact: str | None) -> bool:
-        """`fact`: what the request has; None: nothing."""
+    def holds(self, actual: str | None) -> bool:
+        """Return whether the condition holds. `actual` is the request's value for the condition key, or None."""
         if self.operator == "null":
-            return any(_is_true(value) == (fact is None) for value in self.values)
-        if fact is None:
+            return any(_is_true(value) == (actual is None) for value in self.values)
+        if actual is None:
             return self.negated or self.if_exists
         try:
-            found = any(_TESTS[self.operator](fact, value) for value in self.values)
-        except ValueError:  # the request has no number, address or date there
+            found = any(_OPERATORS[self.operator](actual, value) for value in self.values)
+        except ValueError:  # the request's value is not a valid number, address or date
             found = False
         return found != self.negated
 
 
 class Statement(NamedTuple):
-    """`names`: the access keys that it is for. `actions` and `resources`: patterns."""
+    """One statement of a bucket policy.
+
+    Its principals are the access keys in `names`, or all requesters if `everyone` is set. `actions` and `resources` are
+    wildcard patterns.
+    """
 
     allows: bool
     everyone: bool
@@ -196,7 +203,10 @@ class Statement(NamedTuple):
     conditions: tuple[Condition, ...]
 
     def is_about(self, name: str, action: str, resource: str) -> bool:
-        """Whether it is for this access key (empty: nobody's), action and resource, if its conditions hold."""
+        """Return whether the statement covers this access key, action and resource, ignoring its conditions.
+
+        `name` is the name of the access key, or "" for an anonymous request.
+        """
         return (
             (self.everyone or name in self.names)
             and any(fits(pattern, action) for pattern in self.actions)
@@ -205,31 +215,39 @@ class Statement(NamedTuple):
 
 
 class Policy(NamedTuple):
-    """`bucket`: the one that it was made for. Its folder may have another name since, and then nothing is allowed."""
+    """A parsed bucket policy.
+
+    `bucket` is the bucket that the policy was written for. If its folder has been renamed since, only the Deny
+    statements remain in force (see `public_access.py`).
+    """
 
     bucket: str
     statements: tuple[Statement, ...]
 
     @property
     def names(self) -> set[str]:
-        """The access keys that are named."""
+        """The names of all access keys that appear as principals."""
         return {name for each in self.statements for name in each.names}
 
     def everyone_may(self) -> set[str]:
-        """The actions that it allows without an access key, on some conditions or none."""
+        """Return the actions that the policy allows anonymously, including those that are subject to conditions."""
         patterns = {pattern for each in self.statements if each.allows and each.everyone for pattern in each.actions}
-        return {action for action in _OF_BUCKET | _OF_OBJECTS if any(fits(pattern, action) for pattern in patterns)}
+        return {
+            action for action in _BUCKET_ACTIONS | _OBJECT_ACTIONS if any(fits(pattern, action) for pattern in patterns)
+        }
 
     @property
     def is_public(self) -> bool:
-        """Whether it allows something everyone, wherever they are."""
+        """Whether the policy allows some action to everyone without limiting it to specific IP networks."""
         return any(
             each.allows and each.everyone and not any(one.names_networks for one in each.conditions)
             for each in self.statements
         )
 
     def asks_for(self, name: str, action: str, kind: str) -> bool:
-        """Whether a condition for this access key and action is about a fact that begins with `kind`."""
+        """Return whether a statement for the access key `name` and `action` tests a condition key with the prefix
+        `kind`.
+        """
         return any(
             condition.name.startswith(kind)
             for each in self.statements
@@ -238,31 +256,32 @@ class Policy(NamedTuple):
         )
 
     def judge(
-        self, name: str, action: str, key: str, fact: Callable[[str], str | None], *, public: bool
+        self, name: str, action: str, key: str, value_of: Callable[[str], str | None], *, public: bool
     ) -> bool | None:
-        """Whether it allows or forbids an action; None: it says nothing about it.
+        """Evaluate the policy for an action on the object `key`: True is Allow, False is Deny, None is no match.
 
-        `name`: the access key's; empty: there is none. `public`: what it allows everyone counts.
+        `name` is the name of the access key, or "" for an anonymous request. `value_of` returns the request's value for
+        a condition key. Statements that allow everyone are ignored unless `public` is set.
         """
-        resource = self.bucket + (f"/{key}" if action in _OF_OBJECTS else "")
-        verdict = None
+        resource = self.bucket + (f"/{key}" if action in _OBJECT_ACTIONS else "")
+        decision = None
         for each in self.statements:
-            if (verdict and each.allows) or not each.is_about(name, action, resource):
+            if (decision and each.allows) or not each.is_about(name, action, resource):
                 continue
             if each.allows and not public and name not in each.names:
                 continue
-            if all(condition.holds(fact(condition.name)) for condition in each.conditions):
+            if all(condition.holds(value_of(condition.name)) for condition in each.conditions):
                 if not each.allows:
                     return False
-                verdict = True
-        return verdict
+                decision = True
+        return decision
 
 
-# -- reading
+# -- parsing
 
 
 def read_policy(data: bytes, bucket: str) -> Policy:
-    """S3Error: it is malformed, or says something that this endpoint could not enforce."""
+    """Parse the JSON policy of `bucket`. Raises S3Error if it is malformed or uses a feature that is not supported."""
     try:
         document = json.loads(data)
         if unknown := document.keys() - {"Version", "Id", "Statement"}:
@@ -285,7 +304,7 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
     if others := statement.keys() - {"Sid", "Effect", "Principal", "Action", "Resource", "Condition"}:
         raise not_offered(f"{', '.join(sorted(others))} in a policy")
     if statement["Effect"] not in ("Allow", "Deny"):
-        raise S3Error("MalformedPolicy", "The effect of a statement is Allow or Deny")
+        raise S3Error("MalformedPolicy", "The effect of a statement must be Allow or Deny")
     everyone, names = _principals(statement["Principal"])
     resources = tuple(_resource(str(each), bucket) for each in several(statement["Resource"]))
     known: set[str] = set()
@@ -293,7 +312,7 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
     for each in several(statement["Action"]):
         service, _, action = str(each).lower().partition(":")
         pattern = "*" if service == "*" else action
-        found = {one for one in _OF_BUCKET | _OF_OBJECTS if fits(pattern, one)}
+        found = {one for one in _BUCKET_ACTIONS | _OBJECT_ACTIONS if fits(pattern, one)}
         if service not in ("s3", "*") or not found:
             raise not_offered(f"{each} in a policy")
         if not any(_applies(one, resource, bucket) for one in found for resource in resources):
@@ -307,19 +326,19 @@ def _statement(statement: dict[str, Any], bucket: str) -> Statement:
 
 
 def _applies(action: str, resource: str, bucket: str) -> bool:
-    return ("/" in resource or "*" in resource) if action in _OF_OBJECTS else fits(resource, bucket)
+    return ("/" in resource or "*" in resource) if action in _OBJECT_ACTIONS else fits(resource, bucket)
 
 
-def _principals(who: Any) -> tuple[bool, frozenset[str]]:
-    """Whether everyone is meant, and the names of access keys."""
-    if who == "*":
+def _principals(principal: Any) -> tuple[bool, frozenset[str]]:
+    """Parse the Principal of a statement into (whether it includes everyone, names of access keys)."""
+    if principal == "*":
         return True, frozenset()
-    if not isinstance(who, dict) or list(who) != ["AWS"] or not several(who["AWS"]):
+    if not isinstance(principal, dict) or list(principal) != ["AWS"] or not several(principal["AWS"]):
         raise not_offered("A principal other than everyone (*) and access keys (arn:aws:iam:::user/NAME)")
-    found = [_USER.fullmatch(str(each)) for each in several(who["AWS"]) if each != "*"]
+    found = [_USER.fullmatch(str(each)) for each in several(principal["AWS"]) if each != "*"]
     if None in found:
         raise not_offered("A principal other than everyone (*) and access keys (arn:aws:iam:::user/NAME)")
-    return "*" in several(who["AWS"]), frozenset(each[1] for each in found if each)
+    return "*" in several(principal["AWS"]), frozenset(each[1] for each in found if each)
 
 
 def _resource(text: str, bucket: str) -> str:
@@ -332,17 +351,21 @@ def _resource(text: str, bucket: str) -> str:
 
 
 def _conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) -> Iterator[Condition]:
-    """`actions`: those of the statement. Each must know what the condition asks for: otherwise it would say nothing."""
+    """Parse the Condition block of a statement whose actions are `actions`.
+
+    Raises S3Error if a condition is not supported, or if its key does not apply to all actions and so would be
+    meaningless.
+    """
     for written, wanted in conditions.items():
         name = written.lower()
         operator = name.removesuffix("ifexists")
         negated = operator in _OPPOSITES
         operator = _OPPOSITES.get(operator, operator)
-        if operator not in _TESTS and name != "null":
+        if operator not in _OPERATORS and name != "null":
             raise not_offered(f"The condition {written} in a policy")
         for key, given in wanted.items():
             kind, slash, tag = key.partition("/")
-            fact = kind.lower() + slash + tag
+            condition_key = kind.lower() + slash + tag
             known = CONDITION_KEYS.get(kind.lower() + slash, frozenset())
             if (known is not None and not known) or (slash and not tag):
                 raise not_offered(f"A condition for {key} in a policy")
@@ -355,18 +378,20 @@ def _conditions(conditions: Mapping[str, Mapping[str, Any]], actions: set[str]) 
             values = tuple(str(value).lower() if isinstance(value, bool) else str(value) for value in several(given))
             if not values or any("${" in value for value in values):
                 raise not_offered("A condition without a value, or with a variable, in a policy")
-            _try(operator, fact, values)
-            yield Condition(fact, operator, values, negated, name != operator and name.endswith("ifexists"))
+            _check_types(operator, condition_key, values)
+            yield Condition(condition_key, operator, values, negated, name != operator and name.endswith("ifexists"))
 
 
-def _try(operator: str, fact: str, values: tuple[str, ...]) -> None:
-    """S3Error: the condition could never hold, since its values are of another type."""
+def _check_types(operator: str, condition_key: str, values: tuple[str, ...]) -> None:
+    """Raise S3Error if the operator, the condition key and the values differ in type, so that they could never
+    match.
+    """
     type_ = next((each for each in _EXAMPLES if operator.startswith(each)), "")
-    of_fact = _TYPES.get(fact, "")
-    if operator != "null" and type_ != of_fact:
-        raise S3Error("MalformedPolicy", f"{fact} needs another kind of condition than {operator}")
+    key_type = _TYPES.get(condition_key, "")
+    if operator != "null" and type_ != key_type:
+        raise S3Error("MalformedPolicy", f"The condition operator {operator} cannot be used with {condition_key}")
     for value in values:
         try:
-            _is_true(value) if operator == "null" else _TESTS[operator](_EXAMPLES.get(type_, ""), value)
+            _is_true(value) if operator == "null" else _OPERATORS[operator](_EXAMPLES.get(type_, ""), value)
         except ValueError as error:
-            raise S3Error("MalformedPolicy", f"Invalid value in a condition for {fact}: {error}") from None
+            raise S3Error("MalformedPolicy", f"Invalid value in a condition for {condition_key}: {error}") from None

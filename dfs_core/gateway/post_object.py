@@ -1,8 +1,9 @@
-"""Uploads with an HTML form: a POST whose fields say where the file goes, and which a signed policy allows.
+"""POST Object: browser uploads with an HTML form, authorized by a signed POST policy.
 
-Whoever has an access key signs the policy and gives it to a web page. Each field of the form must satisfy a condition
-of it. The file is the last field; what follows it is ignored. Each field may name the file as `${filename}`: policies
-see the name, without the folders that some browsers send ("POST policy" in the API reference of S3).
+The holder of an access key signs the policy and gives it to a web page. Each form field must satisfy a condition of the
+policy. The file must be the last field; anything after it is ignored. In every field, `${filename}` is replaced by the
+file's name before the policy is checked, without the directories that some browsers send ("POST policy" in the S3 API
+reference).
 """
 
 from __future__ import annotations
@@ -34,24 +35,32 @@ from dfs_core.gateway.tags import TAGGING, read_tags, written_tags
 _FIELDS_MAX = 100
 _FIELD_BYTES_MAX = 20 * 1024
 _READ_BYTES = 256 * 1024
-_SIGNS = {"policy", "signature", "awsaccesskeyid", "x-amz-signature"}  # need no condition
+_SIGNATURE_FIELDS = {
+    "policy",
+    "signature",
+    "awsaccesskeyid",
+    "x-amz-signature",
+}  # the policy needs no condition for these
 
 
 @dataclass
 class Form:
-    """The fields before the file, with lower-case names, and the file: it is read like the body of a PUT."""
+    """A POST Object form: the fields before the file, with lower-case names, and the file, read like a PUT body."""
 
     fields: Mapping[str, str]
     file: BodyPartReader
-    sizes: tuple[int, int] = (0, 2**63)  # that the policy allows
+    sizes: tuple[int, int] = (0, 2**63)  # the minimum and maximum file size that the policy allows
     size: int = 0
 
     async def readany(self) -> bytes:
-        """The next bytes of the file. S3Error: there are more or fewer than the policy allows."""
+        """Return the next bytes of the file, or b"" at its end.
+
+        Raises S3Error if the form is truncated, or if the file's size is outside the range that the policy allows.
+        """
         try:
             block = await self.file.read_chunk(_READ_BYTES)
         except ValueError:
-            raise S3Error("IncompleteBody", "The form ended within the file") from None
+            raise S3Error("IncompleteBody", "The form ended in the middle of the file") from None
         self.size += len(block)
         if self.size > self.sizes[1]:
             raise S3Error("EntityTooLarge", "Your proposed upload exceeds the maximum allowed size")
@@ -61,18 +70,20 @@ class Form:
 
     @property
     def key(self) -> str:
-        """Of the new object, never empty: a PUT without a key would be about the bucket."""
+        """The key of the new object. Raises S3Error if it is empty, because a PUT without a key targets the bucket."""
         key = self.fields.get("key")
         if not key:
-            why = "The file of a form whose key is its name must have one"
+            why = "The field 'key' is empty; if it is ${filename}, the file must have a name"
             raise S3Error("InvalidArgument", "Bucket POST must contain a field named 'key'" if key is None else why)
         return key
 
     @property
     def headers(self) -> dict[str, str]:
-        """What a PUT of the file would have."""
+        """The headers of the equivalent PutObject request."""
         found = {name: text for name, text in self.fields.items() if name in KEPT or name.startswith("x-amz-meta-")}
-        found |= {name: text for name, text in self.fields.items() if name.startswith(("x-amz-checksum-", *_CHOICES))}
+        found |= {
+            name: text for name, text in self.fields.items() if name.startswith(("x-amz-checksum-", *_OPTION_FIELDS))
+        }
         if "acl" in self.fields:
             found["x-amz-acl"] = self.fields["acl"]
         if "tagging" in self.fields:
@@ -80,10 +91,13 @@ class Form:
         return found | {"transfer-encoding": "chunked"}  # the size of the file is unknown
 
     def claim(self) -> Claim | None:
-        """Who says to have signed the policy; None: there is neither. S3Error: half of them."""
+        """Return the form's unverified signature, or None if the form has neither a policy nor a signature.
+
+        Raises S3Error if only some of the required fields are present, or if they are malformed.
+        """
         fields = self.fields
         if "policy" not in fields:
-            if fields.keys() & _SIGNS:
+            if fields.keys() & _SIGNATURE_FIELDS:
                 raise access_denied()
             return None
         version = 4 if "x-amz-signature" in fields else 2
@@ -99,7 +113,7 @@ class Form:
         return Claim(access_key_id, 4, True, fields["x-amz-signature"], scope=scope)
 
     def check(self, claim: Claim, secret: str, bucket: str, now_s: float) -> None:
-        """S3Error: the policy is not signed with this secret, or does not allow this upload."""
+        """Raise S3Error if the POST policy is not signed with `secret`, has expired, or does not allow this upload."""
         policy = self.fields["policy"]
         if claim.version == 4:
             expected = sign(signing_key(secret, claim.scope), policy)
@@ -111,14 +125,14 @@ class Form:
             document = json.loads(b64decode(policy))
             expires = datetime.fromisoformat(document["expiration"])
             if not document["expiration"].endswith("Z") or "T" not in document["expiration"]:
-                raise ValueError("expiration is no time like 2030-01-31T12:00:00Z")
+                raise ValueError("expiration must be a time like 2030-01-31T12:00:00Z")
             conditions = [each for one in document["conditions"] for each in _read_condition(one)]
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise S3Error("InvalidPolicyDocument", f"Invalid Policy: {error!r}") from None
         if expires.astimezone(UTC).timestamp() < now_s:
             raise S3Error("AccessDenied", "Invalid according to Policy: Policy expired.")
         fields = {**self.fields, "bucket": bucket}
-        left = {name for name in fields if not name.startswith("x-ignore-") and name not in HEADERS} - _SIGNS
+        left = {name for name in fields if not name.startswith("x-ignore-") and name not in HEADERS} - _SIGNATURE_FIELDS
         for kind, name, wanted in conditions:
             if kind == "content-length-range":
                 self.sizes = max(self.sizes[0], name), min(self.sizes[1], wanted)
@@ -131,12 +145,15 @@ class Form:
             raise S3Error("AccessDenied", f"Invalid according to Policy: Extra input fields: {', '.join(sorted(left))}")
 
     def answer(self, stored: S3Response, bucket: str, url: str) -> S3Response:
-        """What the form wants to see when the file is stored as `url`."""
+        """Return the redirect or status that the form requests for a successful upload.
+
+        `stored` is the PutObject response, and `url` is the URL of the new object.
+        """
         etag = stored.headers["etag"]
         target = urlsplit(self.fields.get("success_action_redirect", self.fields.get("redirect", "")))
         if target.scheme in ("http", "https") and target.netloc:
-            facts = urlencode({"bucket": bucket, "key": self.key, "etag": etag})
-            query = f"{target.query}&{facts}" if target.query else facts
+            params = urlencode({"bucket": bucket, "key": self.key, "etag": etag})
+            query = f"{target.query}&{params}" if target.query else params
             return S3Response(303, {**stored.headers, "location": urlunsplit(target._replace(query=query))})
         status = self.fields.get("success_action_status", "")
         if status == "201":
@@ -146,11 +163,14 @@ class Form:
 
 
 _QUOTED_NAME = re.compile(r';\s*filename="((?:\\"|[^"])*)"', re.IGNORECASE)
-_CHOICES = ("x-amz-storage-class", "x-amz-server-side-encryption", "x-amz-object-lock-")
+_OPTION_FIELDS = ("x-amz-storage-class", "x-amz-server-side-encryption", "x-amz-object-lock-")
 
 
 def _read_condition(one: Any) -> list[tuple[str, Any, Any]]:
-    """Kind, lower-case name of the field, and value; or the least and most bytes of the file. ValueError."""
+    """Parse one condition of a POST policy into (operator, lower-case field name, value) tuples.
+
+    For content-length-range, the tuple is (operator, minimum, maximum). Raises ValueError if the condition is invalid.
+    """
     if isinstance(one, dict):
         if one and all(isinstance(value, str) for value in one.values()):
             return [("eq", name.lower(), value) for name, value in one.items()]
@@ -164,14 +184,18 @@ def _read_condition(one: Any) -> list[tuple[str, Any, Any]]:
 
 
 def _file_name(part: BodyPartReader) -> str:
-    """Without folders. Browsers do not escape backslashes, so the parser would take `a` to be a part of `C:\\a`."""
+    """Return the name of the uploaded file, without directories.
+
+    The header is parsed here because browsers do not escape the backslashes in a path such as `C:\\a`. aiohttp would
+    treat them as escapes, and merge the directories into the name.
+    """
     found = _QUOTED_NAME.search(part.headers.get("content-disposition", ""))
     name = found[1].replace('\\"', '"') if found else part.filename or ""
     return re.split(r"[/\\]", name)[-1]
 
 
 async def read_form(request: BaseRequest) -> Form:
-    """The fields until the file. S3Error: it is no form, or has no file."""
+    """Read the form's fields up to the file. Raises S3Error if the body is not a valid form or has no file."""
     fields: dict[str, str] = {}
     if not request.headers.get("content-type", "").lower().startswith("multipart/form-data"):
         raise S3Error("MalformedPOSTRequest", "The body of a POST must be multipart/form-data")
@@ -192,5 +216,5 @@ async def read_form(request: BaseRequest) -> Form:
     except TimeoutError:
         raise S3Error("RequestTimeout", "The form arrived too slowly") from None
     except (ValueError, AssertionError, HttpProcessingError) as error:
-        raise S3Error("MalformedPOSTRequest", f"The body is no well-formed multipart/form-data: {error}") from None
+        raise S3Error("MalformedPOSTRequest", f"The body is not well-formed multipart/form-data: {error}") from None
     raise S3Error("InvalidArgument", "POST requires exactly one file upload per request")

@@ -1,20 +1,23 @@
-"""What anyone may read without an access key.
+"""Public (anonymous) access to buckets and objects, and the ACL and policy operations that grant it.
 
-Each permission is an entry among the access keys, whose id begins with PUBLIC and which nobody can sign with. So
-`dfs-core access list` and the dashboard show what is public, and `dfs-core access revoke` ends it.
+Each public permission is an entry in the list of access keys. Its id starts with PUBLIC, and it cannot sign requests.
+So `dfs-core access list` and the dashboard show what is public, and `dfs-core access revoke` revokes it.
 
-They count only while the entry of the bucket's folder says so. So they end with the folder, however it is removed, and
-a later one of the same name is not public.
+A bucket's permissions are valid only while its folder entry carries a marker. They therefore end when the folder is
+deleted by any means, and a later folder with the same name is not public.
 
-| kind | made by | allows |
+| kind | created by | allows |
 |---|---|---|
-| READ | a policy with s3:GetObject | objects of the bucket that begin with a prefix |
-| LIST | a policy with s3:ListBucket | the bucket's listing |
-| ACL | the ACL public-read of a bucket | its listing, and its objects except those with the ACL private |
-| OBJECTS | the first object with the ACL public-read | such objects of the bucket |
-| WRITES | the ACL public-read-write of a bucket | storing and deleting its objects, if ACL is there, too |
-| RULES | any other policy that allows everyone to read | what it says (`policy`) |
-| CHANGES | one that allows everyone to write | what it says |
+| READ | a policy with s3:GetObject | reading the bucket's objects under a prefix |
+| LIST | a policy with s3:ListBucket | listing the bucket |
+| ACL | the bucket ACL public-read | listing the bucket, and reading its objects unless their ACL is private |
+| OBJECTS | the first object with the ACL public-read | reading the bucket's objects that have this ACL |
+| WRITES | the bucket ACL public-read-write | uploading and deleting objects, if the ACL permission exists too |
+| RULES | any other policy that allows everyone to read | what the policy allows (`policy.py`) |
+| CHANGES | a policy that allows everyone to write | what the policy allows |
+
+A *simple* policy only allows everyone to read or list, without conditions. READ and LIST permissions represent it
+completely, so it is not evaluated for each request.
 """
 
 from __future__ import annotations
@@ -42,10 +45,11 @@ _ID = re.compile(r"PUBLIC-([A-Z]+)-.*")
 KNOWN_FOR_S = 0.5
 _NAME_BYTES_MAX = 64
 _POLICY_BYTES_MAX = 20 * 1024
-_POLICY_KEPT_BYTES_MAX = 2048  # a longer one is returned in other words: all documents of a bucket share 16 KiB
-_NOTE = "public"  # a document of the bucket: its name, if permissions count. After `mv`, it is that of another bucket
-_POLICY = "policy"  # another one: the policy as it was sent
-_RULES = "rules"  # BUCKET/POLICY, if it says more than that everyone may read
+_POLICY_KEPT_BYTES_MAX = 2048  # a longer simple policy is regenerated on GET: a bucket's documents share 16 KiB
+# Bucket document that marks its permissions as valid. It holds the bucket's name, so it no longer matches after `mv`.
+_MARKER = "public"
+_POLICY = "policy"  # bucket document: a simple policy, as the client sent it
+_RULES = "rules"  # bucket document: "BUCKET/POLICY" for a policy that is not simple
 _NAMES = {
     "READ": "anyone reads {}",
     "LIST": "anyone lists {}",
@@ -58,9 +62,9 @@ _NAMES = {
 _BY_POLICY = ("READ", "LIST", "RULES", "CHANGES")
 _READS, _LISTS = {"getobject"}, {"listbucket", "getbucketlocation"}
 _WRITES = {"putobject", "putobjecttagging", "deleteobject", "deleteobjecttagging", "abortmultipartupload"}
-_WRITES |= {"restoreobject"}  # which changes nothing here
+_WRITES |= {"restoreobject"}  # a no-op in dfs
 
-# The operations besides plain ones that an ACL or a plain policy allows without an access key.
+# The subresources that an ACL or a simple policy allows anonymously, in addition to requests without one.
 _READING, _WRITING, _DELETING = {"location"}, {"uploadId", "uploads"}, {"delete"}
 _LOCKING = ("x-amz-object-lock-", "x-amz-bypass-governance-retention")
 
@@ -73,7 +77,10 @@ class Permission(NamedTuple):
 
 
 def rules_of(bucket: Bucket) -> Policy | None:
-    """The policy that requests are judged by; None: everyone's permissions say it all."""
+    """Return the policy to evaluate for requests to `bucket`.
+
+    Returns None if the bucket has no policy, or only a simple one that its public permissions represent completely.
+    """
     text = bucket.documents.get(_RULES, "")
     return _rules(text, bucket.name) if text else None
 
@@ -88,43 +95,49 @@ def _rules(text: str, bucket: str) -> Policy:
 
 
 class Public:
-    """The permissions of everyone."""
+    """Manages the permissions of anonymous requests, and handles the bucket ACL and bucket policy operations."""
 
     def __init__(self, client: Client, buckets: Buckets) -> None:
         self._client, self._buckets = client, buckets
-        self._known: tuple[float, list[Permission]] = (-KNOWN_FOR_S, [])
+        self._cache: tuple[float, list[Permission]] = (-KNOWN_FOR_S, [])
 
-    async def _all(self, *, anew: bool = False) -> list[Permission]:
-        at, known = self._known
+    async def _all_permissions(self, *, refresh: bool = False) -> list[Permission]:
+        at, known = self._cache
         now = time.monotonic()
-        if anew or now - at >= KNOWN_FOR_S:
+        if refresh or now - at >= KNOWN_FOR_S:
             keys = await self._client.list_access()
             found = ((_ID.fullmatch(key.access_key_id), key) for key in keys)
             known = [Permission(id_[1], key.bucket, key.prefix, key.access_key_id) for id_, key in found if id_]
-            self._known = now, known
+            self._cache = now, known
         return known
 
-    async def _of(self, bucket: str, *kinds: str) -> list[Permission]:
-        """The permissions for a bucket. S3Error: there is no such bucket."""
-        if (await self._buckets.get(bucket)).documents.get(_NOTE) != bucket:
+    async def _permissions_of(self, bucket: str, *kinds: str) -> list[Permission]:
+        """Return a bucket's valid public permissions, limited to `kinds` if any are given.
+
+        Raises S3Error if the bucket does not exist.
+        """
+        if (await self._buckets.get(bucket)).documents.get(_MARKER) != bucket:
             return []
-        found = [each for each in await self._all() if each.bucket == bucket]
-        if "ACL" not in {each.kind for each in found}:  # releases before 0.5.0 end only this one
+        found = [each for each in await self._all_permissions() if each.bucket == bucket]
+        if "ACL" not in {each.kind for each in found}:  # releases before 0.5.0 revoke ACL but leave WRITES
             found = [each for each in found if each.kind != "WRITES"]
         return [each for each in found if not kinds or each.kind in kinds]
 
     async def has_rules(self, bucket: str) -> bool:
-        """Whether what the bucket's policy allows everyone counts: it was not revoked or blocked."""
-        found = await self._of(bucket, "RULES", "CHANGES")
+        """Return whether the bucket policy's grants to everyone are in force, that is, neither revoked nor blocked."""
+        found = await self._permissions_of(bucket, "RULES", "CHANGES")
         return bool(found) and not (await self._buckets.get(bucket)).blocks("RestrictPublicBuckets")
 
     async def as_anyone(self, request: S3Request) -> S3Request:
-        """The request with the rights that everyone has. S3Error: this needs an access key."""
+        """Authorize a request by the bucket's public permissions alone, and return it restricted to them.
+
+        Raises S3Error if they do not allow the request.
+        """
         bucket, key = request.bucket, request.key
         try:
-            found = await self._of(bucket)
+            found = await self._permissions_of(bucket)
         except S3Error:
-            if request.user:  # a key for another bucket learns nothing of this one
+            if request.user:  # do not reveal to a limited access key whether the bucket exists
                 raise access_denied() from None
             raise
         kinds = frozenset(each.kind for each in found if begins(key, each.prefix)) - {"RULES", "CHANGES"}
@@ -133,14 +146,14 @@ class Public:
             kinds -= {"ACL", "OBJECTS", "WRITES"} if blocks("IgnorePublicAcls") else set()
             kinds -= {"READ", "LIST"} if blocks("RestrictPublicBuckets") else set()
         if request.method in ("GET", "HEAD"):
-            allowed, asked = (kinds - {"WRITES"} if key else kinds & {"LIST", "ACL"}), _READING
+            allowed, allowed_subresources = (kinds - {"WRITES"} if key else kinds & {"LIST", "ACL"}), _READING
         else:
-            allowed, asked = kinds & {"WRITES"}, _WRITING if key else _DELETING
+            allowed, allowed_subresources = kinds & {"WRITES"}, _WRITING if key else _DELETING
             if any(name.startswith(_LOCKING) for name in request.headers) or (
                 not key and "delete" not in request.query
             ):
                 raise access_denied()
-        if not allowed or subresources(request.query) - asked:
+        if not allowed or subresources(request.query) - allowed_subresources:
             raise access_denied()
         return dataclasses.replace(
             request, access=Granted(request.access.name), anyone=allowed, deletes=lambda _, version: not version
@@ -149,7 +162,7 @@ class Public:
     # -- ACL
 
     async def set_acl(self, request: S3Request, acl: str) -> S3Response:
-        """Make the bucket's objects readable, or also writable, for everyone, or no longer."""
+        """Handle PutBucketAcl: grant or revoke public read and write access to match the canned ACL `acl`."""
         kinds = {PUBLIC_READ: ["ACL"], PUBLIC_WRITE: ["ACL", "WRITES"]}.get(acl, [])
         if kinds:
             await self._check_block(request.bucket, "BlockPublicAcls")
@@ -157,36 +170,48 @@ class Public:
         return S3Response()
 
     async def check_ownership(self, bucket: str, controls: str) -> None:
-        """S3Error: with this object ownership, the ACL of the bucket would be ignored, and count again after it."""
+        """Raise S3Error if the OwnershipControls XML `controls` would disable ACLs while the bucket has a public ACL.
+
+        The ACL would otherwise be ignored at first, and take effect again once the setting is removed.
+        """
         if Bucket(bucket, 0, documents={"ownershipControls": controls}).without_acls:
             await self._buckets.get(bucket, anew=True)
-            await self._all(anew=True)
-            if await self._of(bucket, "ACL", "WRITES"):
+            await self._all_permissions(refresh=True)
+            if await self._permissions_of(bucket, "ACL", "WRITES"):
                 raise acl_against_ownership()
 
     async def get_acl(self, request: S3Request) -> S3Response:
-        """GET /bucket?acl"""
-        kinds = {each.kind for each in await self._of(request.bucket, "ACL", "WRITES")}
+        """Handle GetBucketAcl (GET /bucket?acl)."""
+        kinds = {each.kind for each in await self._permissions_of(request.bucket, "ACL", "WRITES")}
         return acl_document([name for kind, name in (("ACL", "READ"), ("WRITES", "WRITE")) if kind in kinds])
 
     async def allow_object(self, request: S3Request) -> None:
-        """An object is about to get the ACL public-read."""
+        """Prepare the bucket for an object that is about to get a public ACL, by granting the OBJECTS permission.
+
+        Raises S3Error if the access key is add-only or limited to a prefix, or if the bucket blocks public ACLs.
+        """
         if request.access.can or request.access.prefix:
             raise access_denied()
         await self._check_block(request.bucket, "BlockPublicAcls")
-        if not await self._of(request.bucket, "OBJECTS", "ACL"):
+        if not await self._permissions_of(request.bucket, "OBJECTS", "ACL"):
             await self._replace(request.bucket, (), [Permission("OBJECTS", request.bucket, "")])
 
-    async def _check_block(self, bucket: str, what: str) -> None:
-        """S3Error: the bucket's public access block or its object ownership forbids this."""
+    async def _check_block(self, bucket: str, setting: str) -> None:
+        """Raise S3Error if `setting` of the bucket's public access block is on.
+
+        For BlockPublicAcls, also raise if Object Ownership disables ACLs.
+        """
         found = await self._buckets.get(bucket, anew=True)
-        if found.without_acls and what == "BlockPublicAcls":
+        if found.without_acls and setting == "BlockPublicAcls":
             raise S3Error("AccessControlListNotSupported", "The bucket does not allow ACLs")
-        if found.blocks(what):
-            raise S3Error("AccessDenied", f"Access Denied by the bucket's public access block ({what})")
+        if found.blocks(setting):
+            raise S3Error("AccessDenied", f"Access Denied by the bucket's public access block ({setting})")
 
     async def wanted_acl(self, request: S3Request) -> str:
-        """What PUT ?acl asks for: one of `ACLS`. S3Error: something else."""
+        """Return the canned ACL, one of `ACLS`, that a PUT ?acl request specifies in its headers or body.
+
+        Raises S3Error if the request specifies an ACL that is not supported.
+        """
         if "x-amz-acl" in request.headers:
             acl = request.headers["x-amz-acl"]
             if acl not in HARMLESS:
@@ -198,43 +223,47 @@ class Public:
         grants = [grant for each in document.all("AccessControlList") for grant in each.all("Grant")]
         acl = acl_of(map(_grant_of, grants))
         if not acl:
-            raise not_offered("A grant for anybody but the owner (FULL_CONTROL) and everyone (READ, or READ and WRITE)")
+            raise not_offered("A grant other than FULL_CONTROL for the owner and READ, or READ and WRITE, for everyone")
         return acl
 
     # -- policies
 
     async def set_policy(self, request: S3Request) -> S3Response:
-        """PUT /bucket?policy"""
+        """Handle PutBucketPolicy (PUT /bucket?policy)."""
         data, bucket = await request.body.whole(_POLICY_BYTES_MAX), request.bucket
         policy = read_policy(data, bucket)
-        plain, allowed = _plain(policy), policy.everyone_may()
+        simple, allowed = _simple_permissions(policy), policy.everyone_may()
         if refused := {each for each in allowed - _WRITES if not each.startswith(("get", "list"))}:
-            raise not_offered(f"A policy that allows everyone (and not access keys that it names) s3:{min(refused)}")
-        wanted = plain or []
-        if plain is None and allowed:
+            raise not_offered(f"A policy that allows s3:{min(refused)} to everyone, rather than to named access keys,")
+        wanted = simple or []
+        if simple is None and allowed:
             wanted = [Permission("CHANGES" if allowed & _WRITES else "RULES", bucket, "")]
         if policy.is_public:
             await self._check_block(bucket, "BlockPublicPolicy")
-        if plain is None:
+        if simple is None:
             await self._check_names(policy)
             if len(data) > DOCUMENT_BYTES_MAX:
-                raise S3Error("MalformedPolicy", f"A policy has at most {DOCUMENT_BYTES_MAX} bytes")
+                raise S3Error("MalformedPolicy", f"A policy must not exceed {DOCUMENT_BYTES_MAX} bytes")
             await self._buckets.change(bucket, documents={_POLICY: "", _RULES: f"{bucket}/{data.decode()}"})
         else:
-            await self._keep_policy(bucket, data if len(data) <= _POLICY_KEPT_BYTES_MAX else b"")
+            await self._save_policy_text(bucket, data if len(data) <= _POLICY_KEPT_BYTES_MAX else b"")
         await self._replace(bucket, _BY_POLICY, wanted)
         return S3Response(204)
 
     async def _check_names(self, policy: Policy) -> None:
-        """S3Error: the policy names an access key that is not there, which would be a mistake."""
+        """Raise S3Error if the policy names an access key that does not exist, which is most likely a mistake."""
         if unknown := policy.names - {key.name for key in await self._client.list_access() if not key.public}:
             raise S3Error("MalformedPolicy", f"Invalid principal in policy: no access key is named {min(unknown)!r}")
 
     async def get_policy(self, request: S3Request) -> S3Response:
-        """GET /bucket?policy. As it was sent, since programs compare it, unless a part of it was revoked."""
+        """Handle GetBucketPolicy (GET /bucket?policy).
+
+        Return the policy exactly as it was sent, because programs compare the text. If some of its permissions were
+        revoked, or its text was not kept, generate a policy from what remains in force.
+        """
         known = await self._buckets.get(request.bucket)
         bucket = known.name
-        found = await self._of(bucket, *_BY_POLICY)
+        found = await self._permissions_of(bucket, *_BY_POLICY)
         sent = known.documents.get(_POLICY, "").encode()
         if rules := rules_of(known):
             sent = known.documents[_RULES].partition("/")[2].encode()
@@ -243,7 +272,9 @@ class Public:
             statements = [each for each in several(json.loads(sent)["Statement"]) if each["Effect"] == "Deny"]
         elif not found:
             statements = []
-        elif sent and {each[:3] for each in _plain(read_policy(sent, bucket)) or ()} == {each[:3] for each in found}:
+        elif sent and {each[:3] for each in _simple_permissions(read_policy(sent, bucket)) or ()} == {
+            each[:3] for each in found
+        }:
             return S3Response(headers={"content-type": "application/json"}, body=sent)
         else:
             statements = [
@@ -261,23 +292,24 @@ class Public:
         return S3Response(headers={"content-type": "application/json"}, body=body)
 
     async def policy_status(self, request: S3Request) -> S3Response:
-        """GET /bucket?policyStatus"""
+        """Handle GetBucketPolicyStatus (GET /bucket?policyStatus)."""
         bucket = await self._buckets.get(request.bucket)
-        kinds, rules = {each.kind for each in await self._of(bucket.name)}, rules_of(bucket)
+        kinds, rules = {each.kind for each in await self._permissions_of(bucket.name)}, rules_of(bucket)
         if rules is not None and not rules.is_public:
             kinds -= {"RULES", "CHANGES"}
         return S3Response.document("PolicyStatus", {"IsPublic": bool(kinds)})
 
     async def delete_policy(self, request: S3Request) -> S3Response:
-        """DELETE /bucket?policy"""
+        """Handle DeleteBucketPolicy (DELETE /bucket?policy)."""
         await self._replace(request.bucket, _BY_POLICY, [])
-        await self._keep_policy(request.bucket, b"")
+        await self._save_policy_text(request.bucket, b"")
         return S3Response(204)
 
-    async def _keep_policy(self, bucket: str, data: bytes) -> None:
-        """Remember the text of a plain policy, in the place of one with rules.
+    async def _save_policy_text(self, bucket: str, data: bytes) -> None:
+        """Save the text of a simple public-read policy with the bucket, and remove any other policy.
 
-        If only the text cannot be kept, `get_policy` writes one from the permissions, which are what counts.
+        Failing to save the text is not an error. Only the permissions are enforced, and `get_policy` can generate a
+        policy from them.
         """
         text = data.decode(errors="ignore")
         if text.encode() != data:
@@ -288,40 +320,40 @@ class Public:
         try:
             await self._buckets.change(bucket, documents={_POLICY: text, _RULES: ""})
         except S3Error as error:
-            if _RULES in documents or error.code != "OperationAborted":  # another setting changes at this moment
+            if _RULES in documents or error.code != "OperationAborted":  # a concurrent configuration change
                 raise
         except InvalidInput:  # the bucket's other documents leave too little space
             if _RULES in documents:
                 await self._buckets.change(bucket, documents={_POLICY: "", _RULES: ""})
 
     async def forget(self, bucket: str) -> None:
-        """The bucket is gone, so the list of access keys need not show its permissions any more."""
-        await self._revoke(each for each in await self._all(anew=True) if each.bucket == bucket)
+        """Revoke the public permissions of a deleted bucket, so that they no longer appear among the access keys."""
+        await self._revoke(each for each in await self._all_permissions(refresh=True) if each.bucket == bucket)
 
     async def _replace(self, bucket: str, kinds: tuple[str, ...], wanted: list[Permission]) -> None:
-        known = [each for each in await self._all(anew=True) if each.bucket == bucket]
-        found = await self._buckets.get(bucket, anew=True)  # after the list, which so has only older permissions
-        if found.documents.get(_NOTE) != bucket:
-            await self._revoke(known)  # those of an earlier folder of this name
+        known = [each for each in await self._all_permissions(refresh=True) if each.bucket == bucket]
+        found = await self._buckets.get(bucket, anew=True)  # read second, so that `known` is not newer
+        if found.documents.get(_MARKER) != bucket:
+            await self._revoke(known)  # left over from an earlier folder with this name
             known = []
             if wanted:
-                await self._note(bucket)
-        there = {each[:3] for each in known}
+                await self._write_marker(bucket)
+        existing = {each[:3] for each in known}
         try:
             for each in wanted:
-                if each[:3] not in there:
-                    await self._allow(each)
-            asked = {each[:3] for each in wanted}
-            await self._revoke(each for each in known if each.kind in kinds and each[:3] not in asked)
+                if each[:3] not in existing:
+                    await self._grant(each)
+            requested = {each[:3] for each in wanted}
+            await self._revoke(each for each in known if each.kind in kinds and each[:3] not in requested)
         finally:
-            self._known = (-KNOWN_FOR_S, [])
+            self._cache = (-KNOWN_FOR_S, [])
 
-    async def _note(self, bucket: str) -> None:
+    async def _write_marker(self, bucket: str) -> None:
         try:
-            await self._buckets.change(bucket, documents={_NOTE: bucket})
-        except S3Error as error:  # several objects become public at once: one of them notes it
+            await self._buckets.change(bucket, documents={_MARKER: bucket})
+        except S3Error as error:  # concurrent requests may race to write the marker; one success is enough
             changed = error.code == "OperationAborted"
-            if not changed or (await self._buckets.get(bucket, anew=True)).documents.get(_NOTE) != bucket:
+            if not changed or (await self._buckets.get(bucket, anew=True)).documents.get(_MARKER) != bucket:
                 raise
 
     async def _revoke(self, permissions: Iterable[Permission]) -> None:
@@ -329,15 +361,15 @@ class Public:
             try:
                 await self._client.revoke_access(each.id)
             except NotFound:
-                continue  # somebody else was faster
+                continue  # another request has already revoked it
 
-    async def _allow(self, wanted: Permission) -> None:
+    async def _grant(self, wanted: Permission) -> None:
         name = _NAMES[wanted.kind].format(f"{wanted.bucket}/{wanted.prefix}" if wanted.prefix else wanted.bucket)
         if len(name.encode()) > _NAME_BYTES_MAX:
             digest = blake3(name.encode()).hexdigest()[:8]
             name = f"{name.encode()[: _NAME_BYTES_MAX - 9].decode(errors='ignore')}~{digest}"
         try:
-            made = await self._client.create_access(
+            created = await self._client.create_access(
                 name,
                 read_only=wanted.kind not in ("WRITES", "CHANGES"),
                 bucket=wanted.bucket,
@@ -347,22 +379,25 @@ class Public:
         except Refused as error:
             if error.reason != "taken":
                 raise
-            if wanted[:3] in {each[:3] for each in await self._all(anew=True)}:
-                return  # somebody else was faster
+            if wanted[:3] in {each[:3] for each in await self._all_permissions(refresh=True)}:
+                return  # another request has already created it
             raise S3Error("InvalidRequest", f"{error}; revoke it, or give it another name") from None
-        if not _ID.fullmatch(made.access_key_id):
-            await self._client.revoke_access(made.access_key_id)
-            raise not_offered("Public reading by nodes of an older dfs")
+        if not _ID.fullmatch(created.access_key_id):
+            await self._client.revoke_access(created.access_key_id)
+            raise not_offered("Public access while a node runs an older release of dfs")
 
 
 def _grant_of(grant: Element) -> tuple[str, str]:
     grantees = grant.all("Grantee")
-    who = (grantees[0].get("URI") or grantees[0].get("ID")) if grantees else ""
-    return who, grant.get("Permission")
+    grantee = (grantees[0].get("URI") or grantees[0].get("ID")) if grantees else ""
+    return grantee, grant.get("Permission")
 
 
-def _plain(policy: Policy) -> list[Permission] | None:
-    """What a policy allows everyone, if this is reading without conditions and all that it says."""
+def _simple_permissions(policy: Policy) -> list[Permission] | None:
+    """Return the READ and LIST permissions that are equivalent to `policy`.
+
+    Returns None if the policy does anything other than allow everyone to read or list without conditions.
+    """
     found = []
     for each in policy.statements:
         actions = set(each.actions)

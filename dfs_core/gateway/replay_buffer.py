@@ -1,4 +1,4 @@
-"""Keeps what was sent of uploads, so that another node can get it if the first one ends or hangs."""
+"""Buffer request bodies in memory, so that an upload can be resent to another node if the first fails or hangs."""
 
 from __future__ import annotations
 
@@ -9,39 +9,39 @@ from typing import TypeVar
 from dfs_core.client import PeerUnreachable
 from dfs_core.client.connection import concerns_all
 
-KEPT_BYTES_MAX = 64 * 1024 * 1024  # of all uploads together: most clients send parts of 5 to 16 MiB
+KEPT_BYTES_MAX = 64 * 1024 * 1024  # for all uploads together; most clients send parts of 5 to 16 MiB
 
-Stored = TypeVar("Stored")
+T = TypeVar("T")
 
 
 class ReplayBuffer:
-    """Memory for the bodies that are on their way."""
+    """Keeps the bodies of uploads in progress, within one shared memory limit, so that each can be retried once."""
 
     def __init__(self) -> None:
-        self._kept_bytes = 0
+        self._buffered_bytes = 0
 
-    async def send(
-        self, blocks: AsyncIterator[bytes], store: Callable[[AsyncIterator[bytes]], Awaitable[Stored]]
-    ) -> Stored:
-        """`store` the blocks. If the node is lost and has stored nothing, they are sent once more.
+    async def send(self, blocks: AsyncIterator[bytes], store: Callable[[AsyncIterator[bytes]], Awaitable[T]]) -> T:
+        """Call `store` with the blocks. If the node is lost before it has stored anything, replay them in a second
+        call.
 
-        PeerUnreachable: they were too many to be kept, or the other node was lost, too.
+        Raises PeerUnreachable if the node is lost and the blocks did not fit in the buffer, or if the retry also loses
+        its node.
         """
-        kept: list[bytes] | None = []
+        buffered: list[bytes] | None = []
         size = 0
 
         async def sent() -> AsyncIterator[bytes]:
-            nonlocal kept, size
-            for block in list(kept or ()):
+            nonlocal buffered, size
+            for block in list(buffered or ()):
                 yield block
             async for block in blocks:
-                if kept is not None and self._kept_bytes + len(block) <= KEPT_BYTES_MAX:
-                    kept.append(block)
+                if buffered is not None and self._buffered_bytes + len(block) <= KEPT_BYTES_MAX:
+                    buffered.append(block)
                     size += len(block)
-                    self._kept_bytes += len(block)
-                elif kept is not None:
-                    kept = None
-                    self._kept_bytes -= size
+                    self._buffered_bytes += len(block)
+                elif buffered is not None:
+                    buffered = None
+                    self._buffered_bytes -= size
                     size = 0
                 yield block
 
@@ -50,8 +50,8 @@ class ReplayBuffer:
                 try:
                     return await store(sent())
                 except PeerUnreachable as error:
-                    if kept is None or not concerns_all(error):
+                    if buffered is None or not concerns_all(error):
                         raise
                 return await store(sent())
         finally:
-            self._kept_bytes -= size
+            self._buffered_bytes -= size

@@ -29,8 +29,8 @@ from dfs_core.gateway.errors import S3Error
 from dfs_core.gateway.key_mapping import Source, begins, copy_source
 from dfs_core.gateway.s3_xml import BYTES_MAX, Element, Value, read, written
 
-Found = TypeVar("Found")
-_LOCK = re.compile(r"(.*/)?locks/[0-9a-f]{64}", re.DOTALL)
+T = TypeVar("T")
+_RESTIC_LOCK = re.compile(r"(.*/)?locks/[0-9a-f]{64}", re.DOTALL)
 _OPERATION = re.compile(r"(?!x-|content-|versionId)[a-z-]+", re.IGNORECASE)
 _SUBRESOURCES = frozenset(
     (
@@ -72,7 +72,7 @@ _SUBRESOURCES = frozenset(
 
 
 class Access(Protocol):
-    """The access key that signed a request."""
+    """The access key that signed a request, with its secret and its restrictions."""
 
     @property
     def name(self) -> str: ...
@@ -89,7 +89,11 @@ class Access(Protocol):
 
 
 class Granted(NamedTuple):
-    """Somebody without an access key, or whom more than that allows this one request."""
+    """An unrestricted stand-in for an access key.
+
+    It is used for anonymous requests, and for a request that a bucket policy or public access allows although the
+    restrictions of its own access key do not.
+    """
 
     name: str = ""
     secret_access_key: str = ""
@@ -100,7 +104,7 @@ class Granted(NamedTuple):
 
 
 class Peer(NamedTuple):
-    """The other end of a connection: its IP address, and whether it uses HTTPS."""
+    """The client's end of a connection: its IP address, and whether it uses HTTPS."""
 
     address: str = ""
     secure: bool = False
@@ -110,20 +114,29 @@ _UNKNOWN = Peer()
 
 
 def subresources(query: Mapping[str, str]) -> set[str]:
-    """The parts of a query that ask for something else than the object, or the listing of the bucket.
+    """Return the query parameters that select something other than a plain object or bucket listing.
 
-    There are others: web pages add `?v=2` or `?1700000000` to the address of a picture, which means nothing here.
+    These are S3 subresources, `versionId` and `response-*`. Unknown parameters are ignored: web pages append `?v=2` or
+    `?1700000000` to image URLs.
     """
     return {name for name in query if name in _SUBRESOURCES or name == "versionId" or name.startswith("response-")}
 
 
 @dataclass(frozen=True)
 class S3Request:
-    """`key` is empty for a bucket, both are for the service. `headers` have lower-case names.
+    """A parsed and authenticated S3 request.
 
-    `anyone`: the permissions of everyone that allow it (`public`); None: an access key or a policy does. `seen`: the
-    only versions that it may use, if this depends on their tags. `deletes`: says whether it may delete a key or
-    version, if this depends on more than the access key. `url`: as the client sees it, without the query.
+    `key` is empty in a request for a bucket, and `bucket` is empty too in ListBuckets. `headers` have lower-case names.
+    `url` is the URL as the client sees it, without the query.
+
+    Authorization sets these fields:
+
+    - `public_kinds` holds the kinds of public permission (`public_access.py`) that allow the request. It is None if an
+      access key or a policy allows it, and empty for an anonymous request that is not authorized yet.
+    - `allowed_versions`, if not empty, holds the only versions that the request may use, because a policy tested their
+      tags.
+    - `delete_check` returns whether the request may delete a (key, version id). It is None if only the access key
+      decides that.
     """
 
     method: str
@@ -141,14 +154,15 @@ class S3Request:
 
     @property
     def user(self) -> str:
-        """The name of the access key; empty: there is none."""
+        """The name of the access key, or "" if the request is treated as anonymous."""
         return self.access.name if self.anyone is None else ""
 
     @property
     def what(self) -> str:
-        """The part of the query that makes another operation of the request; empty: none does.
+        """The query parameter that selects the operation, such as "acl" or "uploadId", or "" if there is none.
 
-        In a write, this may be one that is not known here: it must not store or delete the object or bucket instead.
+        In a write, an unknown parameter without a value also counts. Otherwise an unsupported operation would be
+        mistaken for a plain PUT or DELETE, and would overwrite or delete the object or bucket.
         """
         writes = self.method not in ("GET", "HEAD")
         for name, text in self.query.items():
@@ -162,63 +176,68 @@ class S3Request:
 
     @property
     def source(self) -> Source | None:
-        """The object that this request copies, if it does."""
+        """The source object of a CopyObject or UploadPartCopy request, or None for any other request."""
         text = self.headers.get("x-amz-copy-source")
         copies = text is not None and self.key and self.method == "PUT" and self.what in ("", "uploadId")
         return copy_source(text) if text is not None and copies else None
 
-    def number(self, name: str, default: int, most: int) -> int:
-        """A count in the query. S3Error: it is none."""
+    def number(self, name: str, default: int, maximum: int) -> int:
+        """Return the query parameter `name` as an integer capped at `maximum`, or `default` if it is missing.
+
+        Raises S3Error if it is not a non-negative integer.
+        """
         text = self.query.get(name, "")
         if not text:
             return default
         if not text.isascii() or not text.isdigit() or len(text) > 10:
             raise S3Error("InvalidArgument", f"Argument {name} must be an integer between 0 and 2147483647")
-        return min(int(text), most)
+        return min(int(text), maximum)
 
     async def document(self, name: str) -> Element:
-        """The XML in the body, whose root must be called `name`."""
+        """Read the body and parse it as XML. Raises S3Error if it is malformed or its root element is not `name`."""
         return read(await self.body.whole(BYTES_MAX), name)
 
-    def may_itself(self, what: str) -> bool:
-        """Whether the access key allows the request, apart from policies. `what`: its subresource."""
+    def may_itself(self, subresource: str) -> bool:
+        """Return whether the access key's own permissions allow the request, ignoring policies and public access."""
         if self.anyone is not None:
             return False
         try:
             self.may_use(self.bucket, write=self.method not in ("GET", "HEAD"))
-            self.may_do(what)
+            self.may_do(subresource)
         except S3Error:
             return False
         return True
 
     def may_use(self, bucket: str, *, write: bool) -> None:
-        """S3Error: the access key is for reading, or for another bucket."""
+        """Raise S3Error if the access key is limited to another bucket, or is read-only and `write` is set."""
         if (write and self.access.read_only) or (self.access.bucket and self.access.bucket != bucket):
             raise access_denied()
 
-    def may_do(self, what: str) -> None:
-        """S3Error: the access key is limited, and this operation on the bucket or object is beyond that.
+    def may_do(self, subresource: str) -> None:
+        """Raise S3Error if the access key's prefix or add-only restriction forbids this operation.
 
-        `what`: the subresource. The keys in the body of a `delete` are checked one by one (`may_delete`).
+        The keys in the body of a DeleteObjects request are checked separately, with `may_delete`.
         """
         reads = self.method in ("GET", "HEAD")
         if self.key:
             self.may_touch(self.key)
-            ends_object = self.method == "DELETE" and what != "uploadId"
+            ends_object = self.method == "DELETE" and subresource != "uploadId"
             if ends_object and not self.may_delete(self.key, self.query.get("versionId", "")):
                 raise access_denied()
-        elif self.method == "GET" and what in ("", "versions", "uploads"):  # listings
+        elif self.method == "GET" and subresource in ("", "versions", "uploads"):  # listings
             self.may_touch(self.query.get("prefix", ""))
-        elif (self.access.prefix or self.access.can) and not reads and what != "delete":  # the bucket itself
+        elif (self.access.prefix or self.access.can) and not reads and subresource != "delete":  # changes the bucket
             raise access_denied()
 
     def may_use_version(self, version: int) -> None:
-        """S3Error: another version was current when the tags of the object allowed this request."""
+        """Raise a retryable S3Error if the request was authorized by the tags of a version other than `version`."""
         if self.seen and version not in self.seen:
-            raise S3Error("ServiceUnavailable", "The object has changed meanwhile", headers={"retry-after": "1"})
+            raise S3Error(
+                "ServiceUnavailable", "The object changed during the request; try again", headers={"retry-after": "1"}
+            )
 
     def may_read(self, acl: str) -> None:
-        """S3Error: nobody without an access key may read an object with this ACL."""
+        """Raise S3Error if the request relies on public access, and that does not cover an object with this ACL."""
         if self.anyone is None or "READ" in self.anyone:
             return
         by_object = acl.startswith("public-read") and self.anyone & {"ACL", "OBJECTS"}
@@ -226,18 +245,18 @@ class S3Request:
             raise access_denied()
 
     def may_touch(self, key: str) -> None:
-        """S3Error: the access key is for other objects."""
+        """Raise S3Error if `key` is outside the prefix to which the access key is limited."""
         if not begins(key, self.access.prefix):
             raise access_denied()
 
     def may_delete(self, key: str, version_id: str = "") -> bool:
-        """Whether the access key may delete this object.
+        """Return whether the access key's prefix and add-only restrictions allow it to delete this object or version.
 
-        A key that only adds may delete the locks of restic, which would otherwise hold up the next backup.
+        An add-only key may still delete restic's lock files, which would otherwise block the next backup.
         """
         if not begins(key, self.access.prefix):
             return False
-        return self.access.can != "add" or (not version_id and _LOCK.fullmatch(key) is not None)
+        return self.access.can != "add" or (not version_id and _RESTIC_LOCK.fullmatch(key) is not None)
 
 
 def access_denied() -> S3Error:
@@ -246,16 +265,17 @@ def access_denied() -> S3Error:
 
 @dataclass
 class S3Response:
-    """`stream`: the body of a file, of `size` bytes; a block is valid until the next one is requested.
+    """The response to an S3 request.
 
-    `later`: the rest of the answer takes long.
+    If `stream` is set, it yields the body of `size` bytes; each block is valid only until the next is requested. If
+    `later` is set, the operation may take long, and awaiting `later` gives the real response.
     """
 
     status: int = 200
     headers: dict[str, str] = field(default_factory=dict)
     body: bytes = b""
     stream: AsyncIterator[memoryview] | None = None
-    size: int = 0  # also of the body that a HEAD leaves out
+    size: int = 0  # for HEAD, the size of the omitted body
     later: Awaitable[S3Response] | None = None
 
     @classmethod
@@ -276,25 +296,26 @@ async def page_of(
     removed: bool = False,
     above: bool = False,
 ) -> LevelPage:
-    """A page of the store's keys with all that is known of them, and the entries of folders."""
+    """List one page of dfs keys, including their hashes and attributes, and including folder entries."""
     return await client.list_level(prefix, delimiter, after, limit, removed, folders=True, hashes=True, above=above)
 
 
-async def from_any_node(ask: Callable[[], Awaitable[Found]]) -> Found:
-    """Ask again if the node is gone: the client has chosen another one, or its own after a restart.
+async def from_any_node(call: Callable[[], Awaitable[T]]) -> T:
+    """Await `call()`, and retry once if the node is lost. By then the client uses another node, or the restarted one.
 
-    For what reads, and for the client's calls that store, since these raise PeerUnreachable only if nothing was stored.
+    This is safe for reads. It is also safe for the client's uploads, which raise PeerUnreachable only if nothing was
+    stored.
     """
     try:
-        return await ask()
+        return await call()
     except PeerUnreachable as error:
         if not concerns_all(error):
             raise
-    return await ask()
+    return await call()
 
 
 def s3_error(error: DfsError) -> S3Error:
-    """The S3 error for an error of the store."""
+    """Convert a dfs error to the corresponding S3 error."""
     if isinstance(error, KeyNotFound):
         return S3Error("NoSuchKey", "The specified key does not exist")
     if isinstance(error, NotFound):

@@ -1,7 +1,8 @@
-"""What a request is about: the keys in the store that it names, however it spells them.
+"""The scope of an S3 request: the dfs keys that it may touch, however the request spells them.
 
-`reach_of` is the only place that says so. `Rights` judges the same objects, and the operations have only a client that
-refuses all other keys (`ScopedClient`): so what nobody judged is not touched, whatever an operation makes of a request.
+`scope_of` is the only place that derives the scope. `Authorizer` authorizes the same objects, and operation handlers
+get only a `ScopedClient`, which rejects all other keys. So a handler that misinterprets a request still cannot touch a
+key that was not authorized.
 """
 
 from __future__ import annotations
@@ -17,9 +18,10 @@ from dfs_core.gateway.request import S3Request, access_denied
 
 
 class Scope:
-    """`writes`: keys that may be written. `reads`: others that may be read, and `lists` how such keys begin.
+    """The dfs keys that one S3 request may read and write.
 
-    `uploads`: the bucket whose uploads in parts it is about. They are written by requests that write.
+    The keys in `writes` may be read and written. The keys in `reads`, and all keys under the prefix `lists`, may only
+    be read. `uploads` is the bucket whose multipart uploads may be read, and also written if `writes_uploads` is set.
     """
 
     def __init__(
@@ -36,12 +38,14 @@ class Scope:
         self._uploads, self._writes_uploads = one_spelling(uploads), writes_uploads
 
     def add(self, keys: Iterable[str]) -> None:
-        """More that may be written: the rights to them are judged one by one."""
+        """Add writable keys to the scope. The caller must have authorized each of them."""
         self._writes.update(map(one_spelling, keys))
 
     def check(self, key: str, *, writes: bool) -> None:
-        """S3Error: the request does not name this key, or only to read it."""
-        name = one_spelling(key)  # a node finds it by each Unicode form
+        """Raise S3Error if `key` is outside the scope, or if `writes` is set and the key is in scope only for
+        reading.
+        """
+        name = one_spelling(key)  # a node finds a key under any Unicode normal form
         if name in self._writes or (self._uploads and self._is_upload(name) and (self._writes_uploads or not writes)):
             return
         if writes or not (name in self._reads or (self._lists is not None and name.startswith(self._lists))):
@@ -51,22 +55,22 @@ class Scope:
         return is_upload_into(self._uploads, name) or name == uploads_into(self._uploads)
 
 
-_NOTHING = Scope()
-_reach: ContextVar[Scope] = ContextVar("reach")  # of the request that this task answers
+_EMPTY_SCOPE = Scope()
+_current_scope: ContextVar[Scope] = ContextVar("scope")  # the scope of the request that the current task handles
 
 
-def begin(reach: Scope) -> None:
-    """From now on, this task answers a request about this."""
-    _reach.set(reach)
+def begin(scope: Scope) -> None:
+    """Set the scope of the request that the current task handles."""
+    _current_scope.set(scope)
 
 
 def judged(keys: Iterable[str]) -> None:
-    """The body of the request names these keys in the store, too, and it may write them."""
-    _reach.get().add(keys)
+    """Add dfs keys from the request body to the current scope as writable. The caller must have authorized them."""
+    _current_scope.get().add(keys)
 
 
 def reach_of(request: S3Request) -> Scope:
-    """What a request names. S3Error: no key in the store can be like this."""
+    """Return the scope of a request. Raises S3Error if it names an object that cannot be mapped to a dfs key."""
     bucket, writes = request.bucket, request.method not in ("GET", "HEAD")
     if request.key:
         own, source = [store_key(bucket, request.key)], request.source
@@ -79,12 +83,12 @@ def reach_of(request: S3Request) -> Scope:
     return Scope(uploads=bucket, writes_uploads=writes)
 
 
-# How the client's methods name keys: their arguments by position, and whether these are written.
+# Client method -> (position, whether it is written) for each argument that holds keys.
 _READ, _WRITTEN = False, True
-_NAMED: dict[str, tuple[tuple[int, bool], ...]] = {
+_KEY_ARGUMENTS: dict[str, tuple[tuple[int, bool], ...]] = {
     "compose": ((0, _WRITTEN), (1, _READ)),
     "find": ((0, _READ),),
-    "find_lock": (),  # it takes the number of a version that was found
+    "find_lock": (),  # takes only the number of a version that was already looked up
     "forget": ((0, _WRITTEN),),
     "history": ((0, _READ),),
     "list_level": ((0, _READ),),
@@ -101,33 +105,37 @@ _NAMED: dict[str, tuple[tuple[int, bool], ...]] = {
 
 
 class ScopedClient:
-    """A client for what the request names that the current task answers."""
+    """A proxy for `Client` that rejects every key outside the scope of the current task's request."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        """AttributeError: operations have no use for this method, so nobody has said which keys it touches."""
-        if name not in _NAMED:
+        """Return the client's method `name`, wrapped in a scope check.
+
+        Raises AttributeError if the method is not in `_KEY_ARGUMENTS`, because it is then unknown which keys it
+        touches.
+        """
+        if name not in _KEY_ARGUMENTS:
             raise AttributeError(name)
         method = getattr(self._client, name)
 
         def call(*given: Any, **more: Any) -> Any:
-            reach = _reach.get(_NOTHING)
-            for at, writes in _NAMED[name]:
+            scope = _current_scope.get(_EMPTY_SCOPE)
+            for at, writes in _KEY_ARGUMENTS[name]:
                 for key in _keys_in(given[at]):
-                    reach.check(key, writes=writes)
+                    scope.check(key, writes=writes)
             return method(*given, **more)
 
         return call
 
 
 def reached(client: Client) -> Client:
-    """The client that operations get."""
+    """Wrap `client` in a `ScopedClient`, for use by operation handlers."""
     return cast(Client, ScopedClient(client))
 
 
 def _keys_in(given: Any) -> list[str]:
-    """Those of an argument: a key, a version, or several."""
+    """Return the keys in an argument of a client method, which is a key, a `FileVersion`, or several of either."""
     each = [given] if isinstance(given, str | FileVersion) else given
     return [one.key if isinstance(one, FileVersion) else one for one in each]

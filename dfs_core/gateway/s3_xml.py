@@ -1,4 +1,4 @@
-"""The XML of S3: written from nested values, read without document types and within bounds."""
+"""Write S3's XML documents from nested values, and parse them with size and depth limits and without DTDs."""
 
 from __future__ import annotations
 
@@ -19,21 +19,27 @@ Value: TypeAlias = "str | int | bool | dict[str, Value] | list[Value]"
 
 
 def written(name: str, value: dict[str, Value], namespace: str = NAMESPACE) -> bytes:
-    """A document. A list repeats its element; an element without content is written, too."""
+    """Serialise `value` as an XML document with the root element `name`.
+
+    A list repeats its element once for each item. Empty elements are written too.
+    """
     space = f' xmlns="{namespace}"' if namespace else ""
     text = f'<?xml version="1.0" encoding="UTF-8"?>\n<{name}{space}>{_content(value)}</{name}>'
     return text.encode("utf-8", "replace")
 
 
 class Written(str):
-    """XML, as the content of an element. Listings write their thousands of entries with it, in a fifth of the time."""
+    """A string that is already XML, and is inserted as an element's content without escaping.
+
+    Listings use it to write their thousands of entries in a fifth of the time.
+    """
 
     __slots__ = ()
 
 
 def text(value: str) -> str:
-    """A text as it stands in a document."""
-    if value.isalnum():  # as tags and classes, of which a listing has thousands
+    """Escape `value` for use as XML text."""
+    if value.isalnum():  # fast path for ETags and storage classes, of which a listing has thousands
         return value
     return _SPECIAL.sub(lambda found: _ENTITIES.get(found[0]) or f"&#{ord(found[0])};", value)
 
@@ -50,7 +56,7 @@ def _content(value: Value) -> str:
 
 
 class Element:
-    """One element that was read, without its namespace."""
+    """A parsed XML element. Its `name` does not include the namespace."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -61,12 +67,12 @@ class Element:
         return [each for each in self.inner if each.name == name]
 
     def get(self, name: str, default: str = "") -> str:
-        """The text of the first element of this name."""
+        """Return the text of the first child element called `name`, or `default` if there is none."""
         return next((each.text for each in self.inner if each.name == name), default)
 
 
 def rewritten(element: Element) -> str:
-    """An element that was read, or changed since, as text. Only the outermost one has the namespace."""
+    """Serialise a parsed, and possibly modified, element as XML. Only the outermost element declares the namespace."""
     space = f' xmlns="{NAMESPACE}"'
     return f"<{element.name}{space}>{_inside(element)}</{element.name}>"
 
@@ -103,7 +109,10 @@ class _Reader:
 
 
 def read(data: bytes, name: str) -> Element:
-    """The root of a document, which must be called `name`. S3Error: it is no such document."""
+    """Parse an XML document and return its root element.
+
+    Raises S3Error (MalformedXML) if it is malformed, has a DTD, exceeds the limits, or its root is not called `name`.
+    """
     reader = _Reader()
     parser = expat.ParserCreate(namespace_separator=" ")
     parser.buffer_text = True

@@ -1,7 +1,7 @@
-"""The HTTP side of the S3 endpoint: who asks, for what, and the answer or an error that S3 clients understand.
+"""The HTTP layer of the S3 gateway: parse and authenticate each request, and send its response or S3 error.
 
-Everything a client can make grow is bounded: its headers and their time (aiohttp), bodies (`body`), documents, how long
-a block may take in either direction, and how many requests are answered at once.
+Every resource that a client can consume is bounded: the size of headers and the time to send them (aiohttp), bodies
+(`body.py`), XML documents, the time that a block may take in either direction, and the number of concurrent requests.
 """
 
 from __future__ import annotations
@@ -40,51 +40,51 @@ from dfs_core.gateway.signing import V2_RESOURCE, Claim, SignedRequest, read_cla
 from dfs_core.gateway.streaming import send_blocks
 
 REQUESTS_MAX = 256
-IDLE_MAX_S = 75.0  # for a connection without a request, and for the headers of one
+IDLE_MAX_S = 75.0  # timeout for an idle connection, and for receiving a request's headers
 _READ_BUFFER_BYTES = 256 * 1024
-_ACCESS_KNOWN_FOR_S = 0.5
-ANSWER_AFTER_S = 10.0  # a long operation sends spaces from then on, as S3 does
+_ACCESS_CACHE_TTL_S = 0.5
+ANSWER_AFTER_S = 10.0  # after this long, a slow operation sends spaces as a keep-alive, as S3 does
 _QUERY_FIELDS_MAX = 100
-_OF_BROWSER = ("referer", "user-agent")  # what policies ask for, and a form has no fields for
-_OF_MINIO = ("x-minio-force-delete", "x-minio-extract")  # delete all that is below; read files within a zip file
+_BROWSER_HEADERS = ("referer", "user-agent")  # policies can test these headers, but a form has no fields for them
+_MINIO_HEADERS = ("x-minio-force-delete", "x-minio-extract")  # MinIO: recursive delete; read inside zip files
 _LOCAL = "localhost"
-_HEALTH = "/minio/health/"  # load balancers and `mc ready` ask there
+_HEALTH = "/minio/health/"  # polled by load balancers and `mc ready`
 
 log = logging.getLogger("dfs.s3")
 
 
 class _Content:
-    """The body of a request. `100 Continue` is sent at the first read."""
+    """The raw body of an HTTP request. If the client expects `100 Continue`, that is sent at the first read."""
 
     def __init__(self, request: BaseRequest) -> None:
         self._request = request
-        self.awaited = request.headers.get("expect", "").lower() == "100-continue"
+        self.expects_continue = request.headers.get("expect", "").lower() == "100-continue"
 
-    async def want(self) -> None:
-        """Tell a client that waits to send the body."""
-        if self.awaited:
-            self.awaited = False
+    async def send_continue(self) -> None:
+        """Send `100 Continue` if the client is still waiting for it."""
+        if self.expects_continue:
+            self.expects_continue = False
             await self._request.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             self._request.writer.output_size = 0
 
     async def readany(self) -> bytes:
-        await self.want()
+        await self.send_continue()
         return await self._request.content.readany()
 
 
-class _Nothing:
-    """The body of requests that need none. What a client sends nevertheless is not read."""
+class _EmptyContent:
+    """An empty body, for methods that take none. Any body that the client sends anyway is not read."""
 
     async def readany(self) -> bytes:
         return b""
 
 
 _WITHOUT_BODY = ("GET", "HEAD", "DELETE")
-_NO_BODY = Body(_Nothing(), {})
+_NO_BODY = Body(_EmptyContent(), {})
 
 
 class Connection(web.RequestHandler):
-    """A client's connection. Requests that are not HTTP are answered with an S3 error and not logged."""
+    """A client's HTTP connection. Malformed HTTP requests get an S3 error response and are not logged."""
 
     __slots__ = ()
 
@@ -92,12 +92,12 @@ class Connection(web.RequestHandler):
         self, request: BaseRequest, status: int = 500, exc: BaseException | None = None, message: str | None = None
     ) -> web.StreamResponse:
         if status == 400:
-            error = S3Error("InvalidRequest", (message or "This is no HTTP request").splitlines()[0][:200])
+            error = S3Error("InvalidRequest", (message or "This is not a valid HTTP request").splitlines()[0][:200])
         else:
             log.error("%s %s failed", request.method, request.path, exc_info=exc)
             error = S3Error("InternalError", "We encountered an internal error. Please try again")
         if request.writer.output_size > 0:
-            raise ConnectionError("the answer has begun, so it can only be cut off")
+            raise ConnectionError("the response has already started, so the connection must be closed")
         response = web.Response(
             status=error.status, content_type="application/xml", body=_error_document(error, request, "")
         )
@@ -106,23 +106,23 @@ class Connection(web.RequestHandler):
 
 
 class Endpoint:
-    """Answers the requests of S3 clients with the files of one node's cluster."""
+    """The HTTP request handler of the S3 gateway. It serves a cluster's files to S3 clients through one `Client`."""
 
     def __init__(self, client: Client, domains: Sequence[str] = ()) -> None:
-        """`domains`: host names below which each bucket has one of its own, besides `localhost`."""
+        """`domains` are the domains, in addition to `localhost`, under which BUCKET.DOMAIN addresses a bucket."""
         self._client, self._domains = client, domains
-        self._access: dict[str, tuple[float, Access]] = {}
-        self._asking: dict[str, asyncio.Task[Access]] = {}
-        self._under_way = 0
-        self._service = Service(client)
-        self._buckets, self.lifecycle = self._service.buckets, self._service.lifecycle
+        self._access_cache: dict[str, tuple[float, Access]] = {}
+        self._lookups: dict[str, asyncio.Task[Access]] = {}
+        self._in_flight = 0
+        self._dispatcher = Service(client)
+        self._buckets, self.lifecycle = self._dispatcher.buckets, self._dispatcher.lifecycle
 
     def connection(self, server: web.Server) -> Connection:
-        """The protocol of a new connection. `server` keeps all of them and calls `handle`."""
+        """Return the asyncio protocol for a new connection. `server` tracks all connections and calls `handle`."""
         return Connection(
             server,
             loop=asyncio.get_running_loop(),
-            access_log=None,  # type: ignore[arg-type]  # none is written
+            access_log=None,  # type: ignore[arg-type] # no access log
             keepalive_timeout=IDLE_MAX_S,
             read_bufsize=_READ_BUFFER_BYTES,
             auto_decompress=False,
@@ -130,29 +130,32 @@ class Endpoint:
         )
 
     async def handle(self, request: BaseRequest) -> web.StreamResponse:
-        """Answer one request. A client that disconnected is not an error."""
-        headers = {"x-amz-request-id": secrets.token_hex(8).upper(), "server": "dfs"}  # of every answer
+        """Handle one HTTP request and return its response. A client that disconnects is not treated as an error."""
+        headers = {"x-amz-request-id": secrets.token_hex(8).upper(), "server": "dfs"}  # sent with every response
         content = _Content(request)
-        self._under_way += 1
+        self._in_flight += 1
         try:
-            if self._under_way > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
+            if self._in_flight > REQUESTS_MAX and not request.raw_path.startswith(_HEALTH):
                 raise S3Error("SlowDown", "Please reduce your request rate", headers={"retry-after": "1"})
-            answer = await self._answer(request, content, headers)
-            return await self._send(request, answer, headers)
+            result = await self._respond(request, content, headers)
+            return await self._send(request, result, headers)
         except S3Error as error:
-            return await self._refuse(request, content, error, headers)
+            return await self._error_response(request, content, error, headers)
         except DfsError as error:
             log.warning("%s %s: %s", request.method, request.path, error)
-            return await self._refuse(request, content, s3_error(error), headers)
-        except (ConnectionError, web.RequestPayloadError) as error:  # the client went away
-            error.__traceback__ = None  # `request` keeps the error, which would keep the memory of the transfer
+            return await self._error_response(request, content, s3_error(error), headers)
+        except (ConnectionError, web.RequestPayloadError) as error:  # the client disconnected
+            error.__traceback__ = None  # `request` holds the error, whose traceback would keep the buffers alive
             request.protocol.force_close()
             return web.Response(status=400)
         finally:
-            self._under_way -= 1
+            self._in_flight -= 1
 
-    async def _answer(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> S3Response:
-        """`common` gets the headers that a web page needs to read the answer, or the error, however late it comes."""
+    async def _respond(self, request: BaseRequest, content: _Content, common: dict[str, str]) -> S3Response:
+        """Parse an HTTP request and return its S3 response.
+
+        The CORS headers are added to `common` first, so that they are also sent with an error or a delayed response.
+        """
         raw_path, raw_query = _target(request)
         headers = {name.lower(): ",".join(request.headers.getall(name)) for name in request.headers}
         try:
@@ -166,7 +169,7 @@ class Endpoint:
         by_host, key = bool(bucket), path
         if not by_host:
             bucket, _, key = path.partition("/")
-        if request.method == "OPTIONS":  # browsers ask without a signature
+        if request.method == "OPTIONS":  # CORS preflight requests are unsigned
             if "origin" not in headers or "access-control-request-method" not in headers:
                 raise S3Error("InvalidRequest", "Insufficient information. Origin request header needed.")
             allowed = await self._cors(bucket, headers, "OPTIONS")
@@ -175,10 +178,10 @@ class Endpoint:
             return S3Response(headers=allowed)
         common |= await self._cors(bucket, headers, request.method)
         signed = SignedRequest(request.method, raw_path, query, headers)
-        return await self._identified(request, content, signed, bucket, key, by_host=by_host)
+        return await self._authenticate_and_execute(request, content, signed, bucket, key, by_host=by_host)
 
     async def _cors(self, bucket: str, headers: Mapping[str, str], method: str) -> dict[str, str]:
-        """What lets a web page of another host read the answer."""
+        """Return the CORS response headers for a request to `bucket`, or {} if no CORS rule allows it."""
         if "origin" not in headers or not bucket:
             return {}
         try:
@@ -188,9 +191,10 @@ class Endpoint:
             return {}
 
     async def _bucket_of_host(self, host: str, *, creates: bool) -> str:
-        """The bucket that the host name begins with; empty: the path names it.
+        """Return the bucket in the host name of a virtual-hosted-style request, or "" for a path-style request.
 
-        Below `localhost`, an endpoint may have any name, so there must be such a bucket, or the request `creates` it.
+        NAME.localhost may also be the gateway's own name. So NAME counts as a bucket only if that bucket exists, or if
+        the request `creates` it.
         """
         name = host.rpartition(":")[0] or host
         for domain in self._domains:
@@ -207,7 +211,7 @@ class Endpoint:
                 return ""
         return bucket
 
-    async def _identified(
+    async def _authenticate_and_execute(
         self,
         request: BaseRequest,
         content: _Content,
@@ -217,101 +221,105 @@ class Endpoint:
         *,
         by_host: bool,
     ) -> S3Response:
-        """Find out who asks, and answer. `by_host`: the host name, and not the path, begins with the bucket."""
+        """Authenticate a request and execute it. `by_host` is true if the host name, not the path, names the bucket."""
         query, headers = signed.query, dict(signed.headers)
         if request.method == "POST" and not key and not query and "authorization" not in headers:
-            return await self._posted(request, content, bucket)
+            return await self._post_object(request, content, bucket)
         claim = read_claim(signed, time.time())
         if claim is None:
             if signed.path.startswith(_HEALTH) and request.method in ("GET", "HEAD"):
                 return S3Response(200 if (await self._client.status()).leader else 503)
-            body = _NO_BODY if request.method in _WITHOUT_BODY else _sent_by_hand(Body(content, headers))
-            return await self._repeated(
+            body = _NO_BODY if request.method in _WITHOUT_BODY else _with_md5(Body(content, headers))
+            return await self._execute(
                 S3Request(
                     request.method, bucket, key, dict(query), headers, Granted(), body, frozenset(), _peer(request)
                 )
             )
-        if claim.version == 2 and by_host:  # it signs the bucket, but not the host name
+        if claim.version == 2 and by_host:  # SigV2 signs the bucket as part of the path, and not the host name
             signed = signed._replace(path=f"/{bucket}{signed.path}")
         access = await self._access_of(claim)
         claim.check(signed, access.secret_access_key)
         if claim.version == 2 and subresources(dict(query)) - V2_RESOURCE:
-            raise S3Error("AccessDenied", "This needs signature version 4: version 2 would not cover it")
+            raise S3Error(
+                "AccessDenied",
+                "This request needs signature version 4; version 2 does not sign all of its query parameters",
+            )
         if claim.presigned:
             headers |= hoisted(query)
         if request.method in _WITHOUT_BODY:
             body = _NO_BODY
-        elif request.method == "POST" and any(name == "uploadId" for name, _ in query):  # checksums of the object
-            own = {name: value for name, value in headers.items() if name not in HEADERS}
-            body = Body(content, own, claim, access.secret_access_key)
+        elif request.method == "POST" and any(name == "uploadId" for name, _ in query):  # CompleteMultipartUpload
+            # Its checksum headers describe the whole object, not this body.
+            body_headers = {name: value for name, value in headers.items() if name not in HEADERS}
+            body = Body(content, body_headers, claim, access.secret_access_key)
         else:
             body = Body(content, headers, claim, access.secret_access_key)
-            body = _sent_by_hand(body) if claim.presigned else body
+            body = _with_md5(body) if claim.presigned else body
         parsed = S3Request(
             request.method, bucket, key, dict(query), headers, access, body, None, _peer(request), url=_url(request)
         )
-        return await self._repeated(parsed)
+        return await self._execute(parsed)
 
-    async def _repeated(self, parsed: S3Request) -> S3Response:
-        """Carry it out. What only reads goes on with another node if its own ends."""
+    async def _execute(self, parsed: S3Request) -> S3Response:
+        """Execute a request. A GET or HEAD is retried on another node if the current node is lost."""
         if parsed.method in ("GET", "HEAD"):
-            return await from_any_node(lambda: self._service.carry_out(parsed))
-        return await self._service.carry_out(parsed)
+            return await from_any_node(lambda: self._dispatcher.carry_out(parsed))
+        return await self._dispatcher.carry_out(parsed)
 
-    async def _posted(self, request: BaseRequest, content: _Content, bucket: str) -> S3Response:
-        """POST /bucket with an HTML form, which has the signature in a field."""
-        await content.want()
+    async def _post_object(self, request: BaseRequest, content: _Content, bucket: str) -> S3Response:
+        """Handle POST Object (POST /bucket): an upload with an HTML form that carries the signature in a field."""
+        await content.send_continue()
         form = await read_form(request)
         claim = form.claim()
         access: Access = Granted() if claim is None else await self._access_of(claim)
         if claim is not None:
             form.check(claim, access.secret_access_key, bucket, time.time())
         anyone = frozenset[str]() if claim is None else None
-        headers = form.headers | {name: request.headers[name] for name in _OF_BROWSER if name in request.headers}
-        body = _sent_by_hand(Body(form, headers))
-        stored = await self._service.carry_out(
+        headers = form.headers | {name: request.headers[name] for name in _BROWSER_HEADERS if name in request.headers}
+        body = _with_md5(Body(form, headers))
+        stored = await self._dispatcher.carry_out(
             S3Request("PUT", bucket, form.key, {}, headers, access, body, anyone, _peer(request))
         )
         return form.answer(stored, bucket, f"{_url(request).rstrip('/')}/{quote(form.key)}")
 
     async def _access_of(self, claim: Claim) -> Access:
-        at, access = self._access.get(claim.access_key_id, (-_ACCESS_KNOWN_FOR_S, None))
+        at, access = self._access_cache.get(claim.access_key_id, (-_ACCESS_CACHE_TTL_S, None))
         now = time.monotonic()
-        if access is None or now - at >= _ACCESS_KNOWN_FOR_S:
-            self._access.pop(claim.access_key_id, None)
+        if access is None or now - at >= _ACCESS_CACHE_TTL_S:
+            self._access_cache.pop(claim.access_key_id, None)
             id_ = claim.access_key_id
-            if id_ not in self._asking:  # requests that come meanwhile share the question
-                self._asking[id_] = asyncio.ensure_future(from_any_node(lambda: self._client.find_access(id_)))
-                self._asking[id_].add_done_callback(lambda _: self._asking.pop(id_, None))
+            if id_ not in self._lookups:  # concurrent requests share one lookup
+                self._lookups[id_] = asyncio.ensure_future(from_any_node(lambda: self._client.find_access(id_)))
+                self._lookups[id_].add_done_callback(lambda _: self._lookups.pop(id_, None))
             try:
-                access = await asyncio.shield(self._asking[id_])
+                access = await asyncio.shield(self._lookups[id_])
             except KeyNotFound:
                 raise S3Error(
                     "InvalidAccessKeyId",
                     "The access key id you provided does not exist",
                     {"AWSAccessKeyId": claim.access_key_id},
                 ) from None
-            self._access[claim.access_key_id] = now, access
+            self._access_cache[claim.access_key_id] = now, access
         return access
 
-    # -- answers
+    # -- responses
 
-    async def _send(self, request: BaseRequest, answer: S3Response, common: Mapping[str, str]) -> web.StreamResponse:
-        if answer.later is not None:
-            return await self._send_later(request, answer.later, common)
-        headers = {**answer.headers, **common}
-        if answer.stream is None:
+    async def _send(self, request: BaseRequest, result: S3Response, common: Mapping[str, str]) -> web.StreamResponse:
+        if result.later is not None:
+            return await self._send_later(request, result.later, common)
+        headers = {**result.headers, **common}
+        if result.stream is None:
             if request.method == "HEAD":
-                return web.Response(status=answer.status, headers=headers | {"content-length": str(answer.size)})
-            return web.Response(status=answer.status, headers=headers, body=answer.body)
-        streamed = web.StreamResponse(status=answer.status, headers=headers)
-        streamed.content_length = answer.size
-        async with contextlib.aclosing(answer.stream) as blocks:  # type: ignore[type-var]
+                return web.Response(status=result.status, headers=headers | {"content-length": str(result.size)})
+            return web.Response(status=result.status, headers=headers, body=result.body)
+        streamed = web.StreamResponse(status=result.status, headers=headers)
+        streamed.content_length = result.size
+        async with contextlib.aclosing(result.stream) as blocks:  # type: ignore[type-var]
             await streamed.prepare(request)
             try:
                 await send_blocks(request, streamed, blocks)
-            except DfsError as error:  # the status was sent: only a closed connection can report it
-                log.warning("GET %s was cut off: %s", request.path, error)
+            except DfsError as error:  # the status is already sent, so closing the connection is the only signal
+                log.warning("GET %s was aborted: %s", request.path, error)
                 request.protocol.force_close()
                 return streamed
         await streamed.write_eof()
@@ -320,7 +328,11 @@ class Endpoint:
     async def _send_later(
         self, request: BaseRequest, later: Awaitable[S3Response], common: Mapping[str, str]
     ) -> web.StreamResponse:
-        """Wait for a long operation. After a while the answer begins, with spaces: so the client goes on waiting."""
+        """Wait for a slow operation and send its response.
+
+        After KEEPALIVE_INTERVAL_S, start a 200 response and send spaces periodically, so that the client does not time
+        out. An error is then reported in the body.
+        """
         task = asyncio.ensure_future(later)
         try:
             done, _ = await asyncio.wait([task], timeout=ANSWER_AFTER_S)
@@ -343,30 +355,34 @@ class Endpoint:
         finally:
             task.cancel()
 
-    async def _refuse(
+    async def _error_response(
         self, request: BaseRequest, content: _Content, error: S3Error, common: Mapping[str, str]
     ) -> web.StreamResponse:
         headers = {**error.headers, **common, "content-type": "application/xml"}
         body = b"" if request.method == "HEAD" else _error_document(error, request, common["x-amz-request-id"])
         response = web.Response(status=error.status, headers=headers, body=body)
-        if content.awaited or not request.content.is_eof():
-            response.force_close()  # the client may or may not send its body: the next request would be read from it
+        if content.expects_continue or not request.content.is_eof():
+            response.force_close()  # the unread body, if it is sent, would be parsed as the next request
         return response
 
 
-def _sent_by_hand(body: Body) -> Body:
-    """The body of a request that no S3 library has made, whatever its size.
+def _with_md5(body: Body) -> Body:
+    """Make `body` compute its MD5, whatever its size. This is for anonymous, presigned and form uploads.
 
-    Such programs, GitLab for example, compare the ETag with their own MD5. Nothing else of these bodies is hashed.
+    They do not come from an S3 SDK, and their senders (GitLab, for example) compare the ETag with their own MD5. No
+    other digest is computed for these bodies.
     """
     body.also("md5")
     return body
 
 
 def _target(request: BaseRequest) -> tuple[str, str]:
-    """Path and query. The path may begin with two slashes, which `urlsplit` would take for the beginning of a host."""
+    """Return the raw path and query of a request.
+
+    `urlsplit` is avoided for a plain path, because it would take two leading slashes for the start of a host name.
+    """
     raw = request.raw_path
-    if not raw.startswith("/"):  # with scheme and host, as for a proxy
+    if not raw.startswith("/"):  # an absolute URL, as sent to a proxy
         with contextlib.suppress(ValueError):
             found = urlsplit(raw)
             return found.path, found.query
@@ -375,7 +391,7 @@ def _target(request: BaseRequest) -> tuple[str, str]:
 
 
 def _url(request: BaseRequest) -> str:
-    """The URL that the client has asked for, without its query, also behind a proxy for TLS that says so."""
+    """Return the URL that the client requested, without its query. Honours X-Forwarded-Proto from a TLS proxy."""
     scheme = request.headers.get("x-forwarded-proto", "")
     if scheme not in ("http", "https"):
         scheme = "https" if request.secure else "http"

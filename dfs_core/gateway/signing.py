@@ -1,7 +1,7 @@
-"""Signatures of S3 requests: SigV4 and SigV2, in the header and in presigned URLs.
+"""Verify and create S3 request signatures: SigV4 and SigV2, in the Authorization header and in presigned URLs.
 
-`read_claim` finds out who says to have signed a request, without any secret. `Claim.check` then compares the signature.
-Both are pure functions of the request, the secret and the time.
+`read_claim` extracts the access key id and the signature from a request, without needing a secret. `Claim.check` then
+verifies the signature. Both are pure functions of the request, the secret and the time.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ _EMPTY_HASH = hashlib.sha256().hexdigest()
 _TIME = "%Y%m%dT%H%M%SZ"
 _CREDENTIAL = re.compile(r"([^/\s]+)/(\d{8})/([^/\s]*)/([^/\s]+)/aws4_request")
 
-# Headers that give or use rights beyond those of the request itself, or that policies judge.
-_RIGHTS = (
+# Headers that grant or use permissions beyond those of the request itself, or that policies can test.
+_PERMISSION_HEADERS = (
     "x-amz-acl",
     "x-amz-bypass-governance-retention",
     "x-amz-copy-source",
@@ -40,7 +40,7 @@ _RIGHTS = (
     "x-amz-tagging",
 )
 
-# The query parameters that belong to the resource which SigV2 signs.
+# The query parameters that SigV2 includes in the signed resource.
 V2_RESOURCE = {
     "accelerate",
     "acl",
@@ -73,7 +73,10 @@ V2_RESOURCE = {
 
 
 class SignedRequest(NamedTuple):
-    """What signatures cover. `path` as it was sent; `query` decoded, in order; `headers` with lower-case names."""
+    """The parts of an HTTP request that a signature covers.
+
+    `path` is as it was sent, `query` is decoded and in its original order, and `headers` have lower-case names.
+    """
 
     method: str
     path: str
@@ -82,7 +85,7 @@ class SignedRequest(NamedTuple):
 
 
 class Claim(NamedTuple):
-    """Somebody's statement to have signed a request with the secret of `access_key_id`."""
+    """The unverified signature of a request, with the access key id that it claims to be from. `check` verifies it."""
 
     access_key_id: str
     version: int  # 2 or 4
@@ -94,10 +97,15 @@ class Claim(NamedTuple):
     expires: str = ""
 
     def check(self, request: SignedRequest, secret: str) -> None:
-        """S3Error: the signature is not the one of this request and secret."""
+        """Raise S3Error unless the signature is valid for `request` and `secret`.
+
+        A SigV4 presigned request is also rejected if it has an unsigned header that affects permissions.
+        """
         if self.presigned and self.version == 4:
-            added = {name for name in request.headers if name.startswith(_RIGHTS)} - set(self.signed_headers)
-            if added:  # by somebody who got the URL from the owner of the key
+            added = {name for name in request.headers if name.startswith(_PERMISSION_HEADERS)} - set(
+                self.signed_headers
+            )
+            if added:  # the recipient of the URL added them, not its signer
                 raise S3Error("AccessDenied", f"These headers must be signed: {', '.join(sorted(added))}")
         given = self.signature.encode("utf-8", "replace")
         if not any(hmac.compare_digest(one.encode(), given) for one in self._expected(request, secret)):
@@ -108,22 +116,25 @@ class Claim(NamedTuple):
             )
 
     def _expected(self, request: SignedRequest, secret: str) -> Iterator[str]:
-        """The signatures that are right."""
+        """Yield each signature that is accepted for the request. Clients differ in how they canonicalise it."""
         if self.version == 2:
             yield _v2_signature(self, request, secret)
-            if request.path.count("/") == 1:  # botocore signs a bucket with a slash and sends it without
+            if request.path.count("/") == 1:  # botocore signs "/bucket/" but sends "/bucket"
                 yield _v2_signature(self, request._replace(path=f"{request.path}/"), secret)
             return
         yield _v4_signature(self, request, request.path, secret)
         path = "/".join(quote(unquote_to_bytes(part), safe="~") for part in request.path.split("/"))
-        if path != request.path:  # some clients sign it as they send it, others as the documentation says
+        if path != request.path:  # some clients sign the path as sent, others in its canonical encoding
             yield _v4_signature(self, request, path, secret)
-        if len({name for name, _ in request.query}) < len(request.query):  # `mc watch` names several events
+        if len({name for name, _ in request.query}) < len(request.query):  # `mc watch` repeats the `events` parameter
             yield _v4_signature(self, request, request.path, secret, by_name=True)
 
 
 def read_claim(request: SignedRequest, now_s: float) -> Claim | None:
-    """Who says to have signed the request; None: nobody. S3Error: malformed, expired, or the clocks differ."""
+    """Extract the unverified signature from a request. Returns None if the request is anonymous.
+
+    Raises S3Error if the signature is malformed or has expired, or if its time is too far from `now_s`.
+    """
     query = dict(request.query)
     header = request.headers.get("authorization", "")
     if "X-Amz-Algorithm" in query or "X-Amz-Signature" in query:
@@ -193,7 +204,7 @@ def _read_header_v2(header: str, headers: Mapping[str, str], now_s: float) -> Cl
     if signed_at is None:
         raise S3Error("AccessDenied", "AWS authentication requires a valid Date or x-amz-date header")
     _check_skew(signed_at, now_s)
-    date = "" if "x-amz-date" in headers else headers["date"]  # the one with x-amz is signed among those headers
+    date = "" if "x-amz-date" in headers else headers["date"]  # x-amz-date is signed with the other x-amz-* headers
     return Claim(access_key_id, 2, False, signature, time=date)
 
 
@@ -214,7 +225,7 @@ def read_credential(text: str, code: str) -> tuple[str, str]:
     return found[1], text[len(found[1]) + 1 :]
 
 
-@lru_cache(maxsize=64)  # requests of the same second have the same
+@lru_cache(maxsize=64)  # requests within the same second share the text
 def _parse_time(text: str) -> float | None:
     try:
         return datetime.strptime(text, _TIME).replace(tzinfo=UTC).timestamp()
@@ -244,7 +255,10 @@ def _check_skew(signed_at: float, now_s: float) -> None:
 
 
 def _v4_signature(claim: Claim, request: SignedRequest, path: str, secret: str, *, by_name: bool = False) -> str:
-    """`by_name`: values of the same name in the query are signed in their order, as MinIO's clients do."""
+    """Compute the SigV4 signature of `request`, using `path` as its canonical URI.
+
+    With `by_name`, the values of a repeated query parameter are signed in their original order, as MinIO's clients do.
+    """
     payload = UNSIGNED if claim.presigned else request.headers.get("x-amz-content-sha256", _EMPTY_HASH)
     if claim.presigned and "x-amz-content-sha256" in claim.signed_headers:
         payload = request.headers.get("x-amz-content-sha256", UNSIGNED)
@@ -266,7 +280,7 @@ def _v4_signature(claim: Claim, request: SignedRequest, path: str, secret: str, 
 
 
 def canonical_query(query: Iterable[tuple[str, str]], *, by_name: bool = False) -> str:
-    """The query as SigV4 signs it: encoded, then sorted, by names and values or `by_name` only."""
+    """Return the SigV4 canonical query string: URI-encoded, then sorted by name and value, or only `by_name`."""
     pairs = [
         (quote(name, safe="~", errors="surrogateescape"), quote(value, safe="~", errors="surrogateescape"))
         for name, value in query
@@ -284,7 +298,7 @@ def presigned(
     expires_s: int,
     now_s: float,
 ) -> str:
-    """A URL with which anybody can get the object at `path`, BUCKET/KEY, for `expires_s` seconds."""
+    """Return a presigned URL with which anyone can GET the object at `path` (BUCKET/KEY) for `expires_s` seconds."""
     url = f"{endpoint}/{quote(path, safe='/~')}"
     parts = urlsplit(url)
     time = datetime.fromtimestamp(now_s, UTC).strftime(_TIME)
@@ -306,7 +320,7 @@ def presigned(
 def signed_headers(
     request: SignedRequest, access_key_id: str, secret: str, *, now_s: float, where: str
 ) -> dict[str, str]:
-    """The headers of a request without a body, with its signature. `where`: the region of the service."""
+    """Sign a request that has no body with SigV4, and return its headers including Authorization."""
     time = datetime.fromtimestamp(now_s, UTC).strftime(_TIME)
     headers = {**request.headers, "x-amz-date": time, "x-amz-content-sha256": _EMPTY_HASH}
     names, scope = tuple(sorted(headers)), f"{time[:8]}/{where}/s3/aws4_request"
@@ -318,7 +332,7 @@ def signed_headers(
 
 @lru_cache(maxsize=256)
 def signing_key(secret: str, scope: str) -> bytes:
-    """The key for one day, region and service. `scope`: DATE/REGION/s3/aws4_request."""
+    """Derive the SigV4 signing key for `scope`, which has the form DATE/REGION/s3/aws4_request."""
     key = f"AWS4{secret}".encode()
     for part in scope.split("/"):
         key = hmac.digest(key, part.encode(), "sha256")
@@ -333,7 +347,7 @@ def sign(key: bytes, text: str) -> str:
 
 
 def _v2_signature(claim: Claim, request: SignedRequest, secret: str) -> str:
-    """In a presigned URL, the time of expiry stands in the place of the date."""
+    """Compute the SigV2 signature of `request`. For a presigned URL, the expiry time is signed in place of the date."""
     own = sorted((name, value) for name, value in request.query if name in V2_RESOURCE)
     resource = (
         request.path + ("?" if own else "") + "&".join(f"{name}={value}" if value else name for name, value in own)

@@ -1,4 +1,4 @@
-"""Tags of objects and buckets. Those of an object are the attribute `x-amz-tagging`, as in the header."""
+"""Object and bucket tags. An object's tags are stored in the attribute `x-amz-tagging`, encoded like that header."""
 
 from __future__ import annotations
 
@@ -13,25 +13,30 @@ _TAGS_MAX = {"object": 10, "bucket": 50}
 _KEY_MAX, _VALUE_MAX = 128, 256
 
 
-def _checked(tags: list[tuple[str, str]], most: int) -> dict[str, str]:
+def _checked(tags: list[tuple[str, str]], limit: int) -> dict[str, str]:
     found = dict(tags)
     if len(found) != len(tags):
         raise S3Error("InvalidTag", "Cannot provide multiple Tags with the same key")
-    if len(tags) > most:
-        raise S3Error("InvalidTag", f"There can be at most {most} tags")
+    if len(tags) > limit:
+        raise S3Error("InvalidTag", f"There can be at most {limit} tags")
     if any(not 0 < len(name) <= _KEY_MAX or len(value) > _VALUE_MAX for name, value in tags):
-        raise S3Error("InvalidTag", f"A tag has a key of 1 to {_KEY_MAX} and a value of up to {_VALUE_MAX} characters")
+        raise S3Error("InvalidTag", f"A tag key must have 1 to {_KEY_MAX} characters, and a value at most {_VALUE_MAX}")
     return found
 
 
 def read_tags(document: Element, of: str = "bucket") -> dict[str, str]:
-    """The tags of a document. S3Error: too many, too long, or one twice."""
+    """Parse a Tagging document. `of` is "bucket" or "object", and determines how many tags are allowed.
+
+    Raises S3Error if there are too many tags, a key is empty or repeated, or a key or value is too long.
+    """
     tags = [tag for each in document.all("TagSet") for tag in each.all("Tag")]
     return _checked([(tag.get("Key"), tag.get("Value")) for tag in tags], _TAGS_MAX[of])
 
 
 def tagging_of(text: str) -> str:
-    """The header `x-amz-tagging` as an attribute. S3Error: it has no valid tags."""
+    """Validate an `x-amz-tagging` header and return it as an attribute value. Raises S3Error if the tags are
+    invalid.
+    """
     try:
         tags = parse_qsl(text, keep_blank_values=True, max_num_fields=100)
     except ValueError:
@@ -40,15 +45,15 @@ def tagging_of(text: str) -> str:
 
 
 def written_tags(tags: Mapping[str, str]) -> str:
-    """The attribute for these tags; empty for none."""
+    """Encode tags as the value of the `x-amz-tagging` attribute, which is "" if there are none."""
     return urlencode(list(tags.items()))
 
 
 def tags_of(attributes: Mapping[str, str]) -> dict[str, str]:
-    """The tags of an object."""
+    """Return the tags of an object, given its attributes."""
     return dict(parse_qsl(attributes.get(TAGGING, ""), keep_blank_values=True))
 
 
 def tag_set(attributes: Mapping[str, str]) -> dict[str, Value]:
-    """The content of a `Tagging` document for an object."""
+    """Return the content of the GetObjectTagging response for an object with these attributes."""
     return {"TagSet": {"Tag": [{"Key": name, "Value": value} for name, value in sorted(tags_of(attributes).items())]}}

@@ -1,4 +1,4 @@
-"""An endpoint whose store is in memory, and a function that asks it."""
+"""Fixtures: an S3 gateway backed by an in-memory client, and functions that send requests to it."""
 
 import json
 from types import SimpleNamespace
@@ -45,7 +45,10 @@ def store():
 
 @pytest.fixture
 def answer(store):
-    """Send a request and return the answer. `by`: the id of the access key; empty: none. `remote`: from where."""
+    """Return a function that sends a request and returns the response.
+
+    `by` is the access key id, or "" for an anonymous request. `remote` is the client's IP address.
+    """
     endpoint = Endpoint(store, ["s3.example"])
 
     async def asked(method, target, body=b"", *, by="owner", host="localhost", **more):
@@ -61,7 +64,7 @@ def answer(store):
 
 @pytest.fixture
 def ask(answer):
-    """As `answer`, for its status."""
+    """Like `answer`, but the function returns only the HTTP status."""
 
     async def asked(*request, **more):
         return (await answer(*request, **more)).status

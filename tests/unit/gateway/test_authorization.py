@@ -1,4 +1,4 @@
-"""The rights of access keys, however a request spells what it is about."""
+"""The permissions of access keys hold however a request spells its bucket and key."""
 
 import asyncio
 import dataclasses
@@ -24,7 +24,7 @@ VERSIONED = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfig
 
 @asynccontextmanager
 async def listening(endpoint):
-    """Send bytes to the endpoint, and return all that it answers."""
+    """Send raw bytes to the gateway, and return its complete response."""
     server = web.Server(endpoint.handle)
     loop = asyncio.get_running_loop()
     socket = await loop.create_server(lambda: endpoint.connection(server), "127.0.0.1", 0)
@@ -45,7 +45,7 @@ async def listening(endpoint):
 
 
 async def users_of(client):
-    """One access key of each kind, and nobody."""
+    """Create one access key of each kind, plus an anonymous user."""
     wanted = [
         Who("owner"),
         Who("reader", read_only=True),
@@ -78,13 +78,13 @@ class World:
         self.made += [Ask("PUT", ("box", ""), [], {"policy": ""}, {}, policy)]
 
     def state(self) -> tuple[set[tuple[str, int]], list[str]]:
-        """All versions in the store, and all access keys, among which is what everyone may do."""
+        """Return all versions in the cluster and all access keys, including the public permissions."""
         catalog = self.node.full.catalog
         keys = [key.access_key_id for key in catalog.access_keys()]
         return {(each.key, each.number) for each in catalog.stored_after(0, 10**6)}, keys
 
     def stored(self, ask, target):
-        """The object has the content of this request, or that of the object which it copies."""
+        """Record that the object holds the request's body, or the content of the copy source."""
         for objects in self.holders.values():
             if any(map(ask.shows, objects)):
                 objects.add(target)
@@ -92,7 +92,7 @@ class World:
             self.holders.setdefault(known, set()).add(target)
 
     def told(self, sent, answer, shown):
-        """What the answer says of objects that it must not show."""
+        """Return what the response reveals about objects that the requester may not see."""
         told = [known for known, objects in self.holders.items() if known in answer and not objects & set(shown)]
         visible = {part for _, key in shown for part in key.split("/")}
         parts = {part for _, key in self.names for part in key.split("/")} - visible - {""}
@@ -100,7 +100,7 @@ class World:
 
 
 @pytest.mark.parametrize("seed", range(3))
-async def test_what_a_key_may_not_do_changes_nothing_and_tells_nothing(node, client, seed):
+async def test_a_denied_request_changes_nothing_and_reveals_nothing(node, client, seed):
     random = Random(seed)
     world = World(node, await users_of(client), random)
     async with listening(Endpoint(client, ["s3.example"])) as send:
@@ -144,7 +144,7 @@ async def test_what_a_key_may_not_do_changes_nothing_and_tells_nothing(node, cli
             requests.versions |= {tuple(key.split("/", 1)): number for key, number in after[0]}
 
 
-async def test_an_operation_needs_a_right_and_reaches_only_what_its_request_names(store, ask):
+async def test_an_operation_needs_a_permission_and_stays_within_the_request_scope(store, ask):
     await ask("PUT", "/box")
     await ask("PUT", "/box/other", b"x")
     service, before = Service(store), list(store.versions)

@@ -1,4 +1,4 @@
-"""Bodies as clients send them: plain, aws-chunked, signed or not, with digests before or behind."""
+"""Request bodies: plain or aws-chunked, signed or unsigned, with digests in headers or trailers."""
 
 import asyncio
 import hashlib

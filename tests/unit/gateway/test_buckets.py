@@ -1,4 +1,4 @@
-"""What is known of a bucket, and for how long."""
+"""The bucket cache, and concurrent or repeated changes to a bucket."""
 
 import asyncio
 
@@ -24,7 +24,7 @@ def slow(store, monkeypatch):
     return questions
 
 
-async def test_requests_that_come_together_ask_once(store, slow):
+async def test_concurrent_requests_share_one_lookup(store, slow):
     await store.store("box/‛folder", b"", attributes={"dfs-created": "0"})
     buckets = Buckets(store)
     asking = [asyncio.create_task(buckets.get("box")) for _ in range(5)]
@@ -36,7 +36,7 @@ async def test_requests_that_come_together_ask_once(store, slow):
     assert len(slow) == 1
 
 
-async def test_an_answer_from_before_a_change_is_not_kept(store, slow):
+async def test_a_lookup_from_before_a_change_is_not_cached(store, slow):
     await store.store("box/‛folder", b"", attributes={"dfs-created": "0"})
     buckets = Buckets(store)
 
@@ -57,7 +57,7 @@ async def test_an_answer_from_before_a_change_is_not_kept(store, slow):
     assert (await late).status == (await buckets.get("box")).status == "Enabled"
 
 
-async def test_a_bucket_that_two_create_at_once_keeps_what_the_first_has_set(store, ask, monkeypatch):
+async def test_concurrent_bucket_creation_keeps_the_first_configuration(store, ask, monkeypatch):
     write = store.store
 
     async def late(key, data, **more):

@@ -1,4 +1,4 @@
-"""S3 keys in the store: each has one key that the store accepts, and comes back as it was."""
+"""Every S3 key maps to one valid dfs key, and back to the same S3 key."""
 
 from itertools import product
 
@@ -43,5 +43,5 @@ def test_a_new_bucket_needs_a_name_that_all_clients_accept(name):
 
 
 @pytest.mark.parametrize("name", ["", ".", "..", "a/b", "‛uploads", "a\0", "a\udcff"])
-def test_a_bucket_is_a_visible_folder_at_the_top_of_the_store(name):
+def test_a_bucket_is_a_visible_top_level_folder(name):
     assert can_be_bucket("My Photos") and not can_be_bucket(name)

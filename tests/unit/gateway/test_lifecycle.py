@@ -1,4 +1,4 @@
-"""Lifecycle rules delete what those of S3 and MinIO delete."""
+"""Lifecycle rules delete the same objects and versions as in S3 and MinIO."""
 
 import asyncio
 
@@ -84,14 +84,14 @@ TAG = "<Filter><Tag><Key>a</Key><Value>b</Value></Tag></Filter>"
 
 
 @pytest.mark.usefixtures("removed")
-async def test_a_removal_without_older_versions_expires_like_an_object(store, ask):
+async def test_a_delete_marker_without_older_versions_expires_like_an_object(store, ask):
     rule = f"<Filter/><Expiration><Days>30</Days></Expiration>{OLD}"
     assert await left_after(store, ask, rule, 2, 29, 31) == [[True], [True], []]
     assert await ask("DELETE", "/box") == 204
 
 
 @pytest.mark.usefixtures("removed")
-async def test_a_removal_stays_if_a_rule_is_for_tags_or_older_versions_are_left(store, ask):
+async def test_a_delete_marker_stays_if_a_rule_is_for_tags_or_older_versions_are_left(store, ask):
     assert await left_after(store, ask, "<Filter/><Expiration><Days>1</Days></Expiration>", 9) == [[False, True]]
     await left_after(store, ask, f"<Filter/>{OLD}", 9)
     assert await left_after(store, ask, f"{TAG}<Expiration><Days>1</Days></Expiration>", 9) == [[True]]
@@ -126,7 +126,7 @@ async def test_what_was_deleted_stays_so_when_old_versions_expire(store, ask, re
     assert await left_after(store, ask, rule, 1, 8, 9) == [[False] * 3 + [True], last, last]
 
 
-async def test_a_removal_stays_while_it_hides_a_version(store, ask):
+async def test_a_delete_marker_stays_while_it_hides_a_version(store, ask):
     """Without an id, S3 shows only the newest version, here a removal."""
     await ask("PUT", "/box")
     await ask("PUT", "/box/k", b"x")
@@ -136,11 +136,11 @@ async def test_a_removal_stays_while_it_hides_a_version(store, ask):
     assert await left_after(store, ask, f"<Filter/>{MARKERS}", 1) == [[False, True]]
 
 
-async def test_one_endpoint_takes_its_turn_each_day_and_another_one_if_it_ends_meanwhile(store):
+async def test_one_gateway_runs_the_daily_pass_and_another_takes_over_if_it_stops(store):
     one, other = (Lifecycle(store, Buckets(store), Listings(store, Buckets(store))) for _ in range(2))
 
     async def turns(*hours: int) -> list[bool]:
-        """Whether the first endpoint takes its turn then."""
+        """Return whether the first gateway claims the pass at that time."""
         found = []
         for hour in hours:
             store.now_ms = DAY_MS + hour * 3_600_000

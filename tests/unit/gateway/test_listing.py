@@ -1,4 +1,4 @@
-"""Listings have the order and the common prefixes of S3, although the store spells some keys in another way."""
+"""Listings have S3's order and common prefixes, although some keys are escaped in dfs."""
 
 import itertools
 
@@ -16,7 +16,7 @@ def as_s3(prefix: str, delimiter: str) -> list[str]:
     return sorted({key if end < 0 else key[: end + len(delimiter)] for key, end in zip(below, ends, strict=True)})
 
 
-async def test_a_listing_is_that_of_s3_whatever_divides_it(world):
+async def test_a_listing_matches_s3_for_any_delimiter(world):
     bucket = world.folder.replace(" ", "-")
     for key in KEYS:
         await world.client.store(store_key(bucket, key), b"")

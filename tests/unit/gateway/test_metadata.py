@@ -65,7 +65,7 @@ EARLIER, SAME, LATER = (f"Tue, 02 Jan 2024 03:04:{second} GMT" for second in ("0
     ],
 )
 def test_conditional_requests_follow_http(headers, outcome):
-    """None: the condition failed."""
+    """Return the result of the conditional headers, or None if a precondition failed."""
     found = entry(etag="abc")
     if outcome is None:
         with pytest.raises(S3Error, match="pre-conditions"):
@@ -97,7 +97,7 @@ def test_an_object_keeps_its_metadata():
         metadata.attributes_of({"x-amz-meta-a": "a" * 3000})
 
 
-def test_what_no_header_can_have_is_left_out():
+def test_text_that_is_invalid_in_a_header_is_left_out():
     """Forms and URLs can carry it."""
     found = entry(**{"x-amz-meta-note": "one\r\ntwo\ta", "x-amz-meta-a b": "1", "x-amz-meta-a\n": "2"})
     headers = metadata.headers_of(found, checksums=False)
@@ -124,7 +124,7 @@ def test_the_modification_time_is_that_given_by_rclone():
         (-15, "-0.000000015"),
     ],
 )
-def test_clients_find_the_date_of_a_file_that_the_shell_stored(mtime_ns, text):
+def test_clients_see_the_mtime_of_a_file_not_uploaded_through_s3(mtime_ns, text):
     stored = msgspec.structs.replace(entry(), mode=0o644, mtime_ns=mtime_ns)
     assert metadata.headers_of(stored, checksums=False)["x-amz-meta-mtime"] == text
     assert metadata.mtime_of({"x-amz-meta-mtime": text}, 1) == mtime_ns
@@ -154,7 +154,7 @@ def answered(**sent: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("text", ["Müller", "商品 " * 90, "a\u2028b"])
-def test_metadata_is_encoded_as_in_mail(text):
+def test_non_ascii_metadata_is_encoded_with_rfc_2047(text):
     """The library object_store, which polars and delta-rs use, refuses an object with other letters."""
     header = answered(x_amz_meta_author=text)["x-amz-meta-author"]
     assert header.isascii() and header.startswith("=?UTF-8?")

@@ -1,4 +1,4 @@
-"""Uploads in parts that are completed twice at the same time, or while a node ends."""
+"""Multipart uploads that are completed twice concurrently, or while a node fails."""
 
 from hashlib import md5
 
@@ -99,7 +99,7 @@ async def test_a_deleted_object_does_not_come_back_with_a_repeated_completion(st
 
 
 async def test_a_repeated_completion_sets_the_lock_if_the_first_one_did_not(store, left):
-    """Its endpoint ended between the two."""
+    """The first gateway stopped after it created the object and before it set the lock."""
     store.locks.clear()
     assert await left() == 200
     assert store.locks[store.current("box/k").version].hold

@@ -1,4 +1,4 @@
-"""The hash of an upload in parts, computed while they arrive."""
+"""The hash of a multipart upload, computed while its parts arrive."""
 
 import asyncio
 import os
@@ -30,7 +30,7 @@ async def send(hashes: RunningHashes, number: int, version: int, content: bytes,
 
 
 @pytest.mark.parametrize("seed", range(5))
-async def test_parts_that_arrive_at_once_in_any_order_are_hashed_in_theirs(hashes, seed):
+async def test_concurrent_parts_are_hashed_in_part_number_order(hashes, seed):
     random = Random(seed)
     parts = [random.randbytes(random.randint(1, 9000)) for _ in range(9)]
     order = random.sample(range(9), 9)
@@ -76,7 +76,7 @@ async def test_memory_is_bounded(hashes, monkeypatch):
     assert hashes.hash_of("other", [1]) == blake3(b"fits").hexdigest()
 
 
-async def test_an_upload_that_stands_still_is_forgotten(hashes, monkeypatch):
+async def test_an_idle_upload_is_no_longer_tracked(hashes, monkeypatch):
     monkeypatch.setattr(multipart_hashes, "QUIET_S", 0.01)
     await send(hashes, 2, 12, b"waits for the first part")
     assert hashes.held > 0

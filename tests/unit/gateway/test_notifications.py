@@ -1,4 +1,4 @@
-"""What a webhook is told of changes, with a store in memory."""
+"""S3 event notifications that are posted to a webhook."""
 
 import asyncio
 import json
@@ -70,16 +70,16 @@ async def test_patterns_take_brackets_literally_and_know_both_unicode_forms(stor
     assert found == ["photos/Trip [2024]/a", "photos/Bu\u0308cher/a", "photos/last"]
 
 
-async def test_an_older_content_that_is_current_again_is_told_as_a_new_object(store):
+async def test_an_older_content_that_is_current_again_is_reported_as_a_new_object(store):
     await store.put("box/k", content_type="a")
     tagged = await store.put("box/k", content_type="a", x_amz_tagging="a=b")
     await store.put("box/k", content_type="b")
-    store.changed.put_nowait(tagged)  # as a node does when the newest version is deleted for ever
+    store.changed.put_nowait(tagged)  # as a node does when the newest version is deleted permanently
     created = ("ObjectCreated:Put", "box/k")
     assert await told(store, 4) == [created, ("ObjectTagging:Put", "box/k"), created, created]
 
 
-async def test_all_changes_are_told_in_order_whoever_was_away(world, monkeypatch, caplog):
+async def test_all_changes_are_delivered_in_order_despite_outages(world, monkeypatch, caplog):
     monkeypatch.setattr(notifications, "AGAIN_AFTER_S", (0.01, 0.01))
     client, received = world.client, list[dict[str, Any]]()
 
@@ -103,17 +103,17 @@ async def test_all_changes_are_told_in_order_whoever_was_away(world, monkeypatch
             telling.cancel()
             await asyncio.gather(telling, return_exceptions=True)
 
-        for watch, said in ((refuse, "this node runs an older dfs"), (end, "the node has ended")):
+        for watch, said in ((refuse, "this node runs an older dfs"), (end, "the node has stopped")):
             with monkeypatch.context() as patch:
                 patch.setattr(client, "watch", watch)
-                await tell(lambda said=said: f"until the node answers again: {said}" in caplog.text)
+                await tell(lambda said=said: f"until the node responds again: {said}" in caplog.text)
             await client.store(f"told/{said}", b"")
         await client.store("told/wrong", b"")
         await client.store("told/a b", b"tea")
         await client.remove("told/a b")
         await tell(lambda: bool(received) and "ObjectRemoved" in received[-1]["EventName"])
     *created, removed = dict.fromkeys((each["EventName"].split(":")[1], each["Key"]) for each in received)
-    names = ("this node runs an older dfs", "the node has ended", "wrong", "a b")
+    names = ("this node runs an older dfs", "the node has stopped", "wrong", "a b")
     assert created == [("ObjectCreated", f"told/{name}") for name in names]
     assert removed == ("ObjectRemoved", "told/a b")
-    assert "refuses the change of told/wrong (HTTP status 400)" in caplog.text
+    assert "keeps rejecting the notification for told/wrong (HTTP status 400)" in caplog.text

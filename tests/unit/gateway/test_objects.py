@@ -1,4 +1,4 @@
-"""Objects that others change in the middle of a request."""
+"""Objects that another client changes in the middle of a request."""
 
 import pytest
 
@@ -16,7 +16,7 @@ async def box(ask):
 
 
 @pytest.mark.usefixtures("box")
-async def test_a_delete_answers_with_its_marker_and_not_with_a_newer_version(store, answer, monkeypatch):
+async def test_a_delete_returns_its_marker_and_not_a_newer_version(store, answer, monkeypatch):
     remove = store.remove
 
     async def then_stored(key):

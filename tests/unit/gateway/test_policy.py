@@ -1,4 +1,4 @@
-"""What policies allow and forbid, and which are refused because they could not be enforced."""
+"""Bucket policies: what they allow and deny, and which are rejected because they cannot be enforced."""
 
 import json
 from hashlib import md5
@@ -48,7 +48,7 @@ async def test_a_named_key_may_do_just_what_the_policy_says(ask, box):
     assert await ask("HEAD", "/box/k", by="guest") == 403
 
 
-async def test_what_is_forbidden_is_so_for_every_key_but_the_policy_can_be_removed(ask, box):
+async def test_a_deny_applies_to_every_key_but_the_policy_can_be_removed(ask, box):
     secure = {"Bool": {"aws:SecureTransport": "false"}}
     everything = {"Action": "s3:*", "Resource": ["arn:aws:s3:::box", "arn:aws:s3:::box/*"]}
     assert await box({"Effect": "Deny", "Principal": "*", "Condition": secure, **everything}) == 204
@@ -63,7 +63,7 @@ async def test_what_is_forbidden_is_so_for_every_key_but_the_policy_can_be_remov
     assert await ask("HEAD", "/box/k") == 200
 
 
-async def test_what_is_forbidden_is_so_for_a_folder_that_the_host_names_as_a_bucket(store, ask, box):
+async def test_a_deny_applies_to_a_folder_that_the_host_names_as_a_bucket(store, ask, box):
     await ask("PUT", "/box/secret/plan/a", b"x")
     assert await box({"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "arn:aws:s3:::box/*"}) == 204
     before = list(store.versions)
@@ -83,7 +83,7 @@ async def test_a_policy_is_hidden_from_keys_that_cannot_change_it(store, ask, bo
     assert [await ask("GET", "/box?policy", by=name) for name in ("reads", "pub", "adds", "owner")] == [403] * 3 + [200]
 
 
-async def test_each_of_many_deletions_is_judged(store, ask, box):
+async def test_delete_objects_authorizes_each_key(store, ask, box):
     await ask("PUT", "/box/keep/1")
     kept = {"Action": "s3:Delete*", "Resource": "arn:aws:s3:::box/keep/*"}
     assert await box({"Effect": "Deny", "Principal": "*", **kept}) == 204
@@ -112,7 +112,7 @@ async def test_everyone_may_read_from_the_addresses_that_a_policy_names(store, a
 
 
 @pytest.mark.parametrize(("written", "asked"), [("M%C3%BCller", "Mu%CC%88ller"), ("Mu%CC%88ller", "M%C3%BCller")])
-async def test_a_key_has_the_same_rights_in_both_unicode_forms(store, ask, box, written, asked):
+async def test_a_key_has_the_same_permissions_in_both_unicode_forms(store, ask, box, written, asked):
     """A node finds a key by either form."""
     await ask("PUT", f"/box/{asked}/k")
     folder = {"Resource": f"arn:aws:s3:::box/{unquote(written)}/*"}
@@ -129,7 +129,7 @@ async def test_a_key_has_the_same_rights_in_both_unicode_forms(store, ask, box, 
         assert await ask("HEAD", "/box/k") == await ask("GET", "/box?prefix=k") == 200
 
 
-async def test_only_who_may_set_acls_makes_objects_public_again(store, ask, box):
+async def test_making_objects_public_again_needs_permission_to_set_acls(store, ask, box):
     await ask("PUT", "/box/old", x_amz_acl="public-read")
     (shown,) = [key for key in store.access.values() if key.public]
     await store.revoke_access(shown.access_key_id)
@@ -147,7 +147,7 @@ async def test_only_who_may_set_acls_makes_objects_public_again(store, ask, box)
     assert await ask("HEAD", "/box/old", by="") == 200
 
 
-async def test_a_policy_judges_the_tags_of_an_object_which_must_not_change_meanwhile(store, ask, box, monkeypatch):
+async def test_a_tag_condition_holds_only_for_the_version_that_it_tested(store, ask, box, monkeypatch):
     assert await box({"Principal": "*", "Condition": {"StringEquals": {"s3:ExistingObjectTag/for": "all"}}}) == 204
     assert await ask("HEAD", "/box/k", by="") == 403
     for tag, status in ((b"us", 403), (b"all", 200)):
@@ -164,7 +164,7 @@ async def test_a_policy_judges_the_tags_of_an_object_which_must_not_change_meanw
     assert await ask("HEAD", "/box/k", by="") == 503
 
 
-async def test_the_parts_of_an_upload_are_judged_as_its_beginning(store, ask, box):
+async def test_parts_are_authorized_with_the_headers_that_started_the_upload(store, ask, box):
     encrypted = {"Null": {"s3:x-amz-server-side-encryption": "true"}}
     assert await box({"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Condition": encrypted}) == 204
     assert await ask("PUT", "/box/k") == await ask("POST", "/box/large?uploads") == 403
@@ -179,7 +179,7 @@ async def test_the_parts_of_an_upload_are_judged_as_its_beginning(store, ask, bo
     assert await ask("POST", f"/box/k?uploadId={upload}", body) == 404
 
 
-async def test_a_copy_with_tags_may_replace_an_object_whose_tags_are_judged(ask, box):
+async def test_a_copy_with_tags_may_replace_an_object_whose_tags_a_policy_tests(ask, box):
     kept = {"StringEquals": {"s3:ExistingObjectTag/for": "ever"}}
     assert await box({"Effect": "Deny", "Principal": "*", "Action": "s3:PutObjectTagging", "Condition": kept}) == 204
     copied = {"x_amz_copy_source": "box/k", "x_amz_tagging_directive": "REPLACE"}
@@ -188,7 +188,7 @@ async def test_a_copy_with_tags_may_replace_an_object_whose_tags_are_judged(ask,
     assert await ask("PUT", "/box/copy", **copied, x_amz_tagging="for=now") == 403
 
 
-async def test_conditions_see_the_page_and_the_browser_of_a_form(store, box):
+async def test_conditions_see_the_referer_and_user_agent_of_a_form(store, box):
     known = {"StringLike": {"aws:Referer": "https://app.example/*", "aws:UserAgent": "Browser*"}}
     assert await box({"Principal": "*", "Action": "s3:PutObject", "Condition": known}) == 204
     async with RawTestServer(Endpoint(store).handle) as listening, aiohttp.ClientSession() as page:
@@ -279,7 +279,7 @@ def test_conditions_hold_as_in_s3(operator, key, wanted, fact, holds):
     assert read.judge("guest", "getobject", "k", lambda _: fact, public=False) is (True if holds else None)
 
 
-def test_a_statement_is_for_those_whom_it_names():
+def test_a_statement_applies_only_to_its_principals():
     everyone = {"Principal": "*", "Resource": "arn:aws:s3:::box/open/*"}
     read = read_policy(policy({"Effect": "Deny", "Resource": "arn:aws:s3:::box/open/no"}, {}, everyone), "box")
     keys = ("k", "open/k", "open/no")

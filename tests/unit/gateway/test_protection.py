@@ -1,4 +1,4 @@
-"""What ends, or may not end, the lock, the removal and the privacy of objects."""
+"""Object locks, deletions and access restrictions hold under failures, races and unusual requests."""
 
 import asyncio
 import hmac
@@ -88,7 +88,7 @@ async def test_a_refused_delete_leaves_the_lock(store, ask):
 
 
 @pytest.mark.parametrize(("lost", "status"), [(1, 200), (2, 503)])
-async def test_a_lock_is_set_although_the_node_ends(store, ask, monkeypatch, lost, status):
+async def test_a_lock_is_set_although_the_node_is_lost(store, ask, monkeypatch, lost, status):
     """`lost`: how many answers. A program repeats its request after 503, and not after 403."""
     await locked(ask)
     lock, left = store.lock, [None] * lost
@@ -133,7 +133,7 @@ async def test_public_reading_ends_with_the_folder_however_it_is_removed(store, 
 
 
 @pytest.mark.parametrize("by", ["owner", ""])
-async def test_a_read_goes_on_with_another_node(store, ask, monkeypatch, by):
+async def test_a_read_fails_over_to_another_node(store, ask, monkeypatch, by):
     await ask("PUT", "/box", x_amz_acl="public-read")
     await ask("PUT", "/box/k")
     find, asked = store.find, []
@@ -247,7 +247,7 @@ async def test_the_host_names_a_bucket_that_exists_or_is_created_and_a_key_may_b
         assert await ask("HEAD", f"/{key}", host="none.s3.example") == 404
 
 
-async def test_an_old_link_is_for_one_object_whatever_the_host_is_called(store, ask):
+async def test_a_v2_presigned_url_is_for_one_object_whatever_the_host_is_called(store, ask):
     for bucket in ("photo", "photos"):
         await ask("PUT", f"/{bucket}")
         for key in ("a", "photos/a"):

@@ -1,4 +1,4 @@
-"""Uploads and removals whose node is lost before it answers."""
+"""Uploads and deletions whose node is lost before it responds."""
 
 import pytest
 
@@ -14,7 +14,7 @@ async def blocks():
         yield b"%d" % number
 
 
-async def test_another_node_gets_all_that_the_first_one_had(monkeypatch):
+async def test_the_whole_body_is_replayed_to_another_node(monkeypatch):
     memory, arrived = replay_buffer.ReplayBuffer(), list[bytes]()
 
     async def store(sent, breaks=3):

@@ -1,4 +1,4 @@
-"""What access keys with limits may do, as backups need it."""
+"""Restricted access keys (add-only, or limited to a prefix), as used for backups."""
 
 from types import SimpleNamespace
 
@@ -52,7 +52,7 @@ def test_a_prefix_is_for_both_unicode_forms_of_its_keys():
         assert not allowed(method, decomposed, "", {}, prefix="Mu")
 
 
-def test_each_key_of_a_deletion_of_many_is_checked():
+def test_each_key_of_delete_objects_is_checked():
     access = SimpleNamespace(can="add", prefix="laptop/")
     request = S3Request("POST", "backups", "", {"delete": ""}, {}, access, None)
     assert [key for key in (LOCK, "laptop/data", "other/" + LOCK) if request.may_delete(key)] == [LOCK]

@@ -1,4 +1,4 @@
-"""The certificate of an endpoint that runs for months."""
+"""Loading and reloading the TLS certificate of a long-running gateway."""
 
 import asyncio
 import ssl

@@ -1,4 +1,4 @@
-"""The XML of requests and answers."""
+"""The XML of requests and responses."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The HTTP side of the endpoint."""
+"""The HTTP layer of the S3 gateway."""
 
 import asyncio
 import weakref
@@ -42,8 +42,8 @@ async def test_an_upload_that_was_cut_off_keeps_no_memory(store, ask, monkeypatc
     assert [memory() for memory in used] == [None]
 
 
-async def test_a_web_page_can_read_every_answer(store, ask, monkeypatch):
-    """At once or later, also an error: without the headers, a browser reports a broken connection."""
+async def test_a_web_page_can_read_every_response(store, ask, monkeypatch):
+    """Immediate, delayed and error responses all need CORS headers, or a browser reports a broken connection."""
     rule = "<CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedMethod>POST</AllowedMethod></CORSRule>"
     await ask("PUT", "/box")
     assert await ask("PUT", "/box?cors", f"<CORSConfiguration>{rule}</CORSConfiguration>".encode()) == 200
@@ -74,8 +74,8 @@ async def test_a_web_page_can_read_every_answer(store, ask, monkeypatch):
                     assert answer.headers["access-control-allow-origin"] == "*", (when, status)
 
 
-async def test_a_busy_endpoint_is_ready(store, ask, monkeypatch):
-    """A load balancer would otherwise send everybody to the next endpoint, which is then too busy, too."""
+async def test_a_busy_gateway_passes_health_checks(store, ask, monkeypatch):
+    """A load balancer would otherwise send all clients to the next gateway, which is then too busy, too."""
 
     async def status():
         return SimpleNamespace(leader="a node")

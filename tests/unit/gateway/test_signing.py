@@ -108,7 +108,7 @@ def test_presigned_urls_of_boto3_are_valid_until_they_expire(version, method):
     assert refusal(request._replace(path="/photos/other")) == "SignatureDoesNotMatch"
 
 
-def test_the_holder_of_a_link_adds_no_header_that_gives_or_uses_rights():
+def test_a_presigned_url_rejects_unsigned_headers_that_affect_permissions():
     """Policies judge the tags that an object gets, for example. Its metadata is up to the holder."""
     request = AWSRequest("PUT", f"http://{HOST}/photos/k", headers={"x-amz-storage-class": "STANDARD"})
     S3SigV4QueryAuth(Credentials(KEY_ID, SECRET), "s3", "us-east-1", expires=60).add_auth(request)

@@ -1,4 +1,4 @@
-"""Downloads over slow lines, in virtual time."""
+"""Downloads over slow connections, in virtual time."""
 
 import asyncio
 
@@ -94,7 +94,7 @@ def download(rate: int, most: int, *, encrypted: bool) -> tuple[int, bool]:
 
 
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_a_client_with_a_slow_line_gets_all_and_a_silent_one_is_cut_off(encrypted, monkeypatch):
+def test_a_slow_client_gets_everything_and_a_stalled_one_is_disconnected(encrypted, monkeypatch):
     async def answer(*_):
         return S3Response(stream=blocks(), size=SIZE)
 
