@@ -1,7 +1,7 @@
 """The public Python API of dfs (docs/client.md).
 
-`Client` talks to a running node. The other names are its values, events and errors, and functions for folders and many
-files. Each name is imported when it is first used, so that programs load only what they need.
+`Client` connects to a running node. The other names are the values, events and errors that it uses, and functions that
+work on whole folders. Each name is imported on first use, so that a program loads only the modules it needs.
 """
 
 from __future__ import annotations
@@ -147,7 +147,7 @@ if TYPE_CHECKING:  # `as` exports a name for type checkers
     from dfs_core.transport.link import Link as Link
     # isort: on
 
-_HOMES = {  # module → its public names
+_EXPORTS = {  # module → the public names that it defines
     "dfs_core.client.blocking": "SyncClient",
     "dfs_core.client.client": "Client NamePage",
     "dfs_core.client.connection": "Connecting",
@@ -185,15 +185,15 @@ _HOMES = {  # module → its public names
     "dfs_core.transport.control_socket": "find_control_socket",
     "dfs_core.transport.link": "Link",
 }
-_HOME_OF = {name: module for module, names in _HOMES.items() for name in names.split()}
-__all__ = sorted(_HOME_OF)  # noqa: PLE0605 - type checkers read the imports above
+_MODULE_OF = {name: module for module, names in _EXPORTS.items() for name in names.split()}
+__all__ = sorted(_MODULE_OF)  # noqa: PLE0605 - type checkers read the imports above
 
 
 if not TYPE_CHECKING:  # otherwise type checkers would accept every name
 
     def __getattr__(name: str) -> object:
-        if name in _HOME_OF:
-            found = getattr(import_module(_HOME_OF[name]), name)
+        if name in _MODULE_OF:
+            found = getattr(import_module(_MODULE_OF[name]), name)
         elif name.startswith("_"):
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         else:

@@ -1,4 +1,4 @@
-"""The calls of `Client` that control a cluster: layout, links, background workers, repair and recovery."""
+"""The administrative methods of `Client`: layout, access keys, connections, workers, repair and recovery."""
 
 from __future__ import annotations
 
@@ -42,82 +42,90 @@ if TYPE_CHECKING:
     )
     from dfs_core.encoding.alert_messages import AlertsListed, AlertTried, Receiver
 
-FREE_TIMEOUT_S = 600.0  # all old versions are read, and perhaps deleted
-SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as storing a large file
+FREE_TIMEOUT_S = 600.0  # the node reads, and may delete, every old version
+SNAPSHOT_TIMEOUT_S = 3600.0  # storing a large catalog takes as long as uploading a large file
 
 
 def all_readable(report: messages.HealthReport) -> bool:
-    """Whether every chunk has a copy that can be reached, as far as the leader has counted them."""
+    """Return whether every chunk has a reachable copy, according to a complete count by the leader."""
     return bool(report.state) and not (report.absent_chunks or report.lost_chunks or report.uncounted_buckets)
 
 
 class AdministrationCalls(Calls):
-    """Calls for administrators."""
+    """The mixin that provides the administrative methods of `Client`."""
 
-    # -- names of nodes, and links between all of them
+    # -- node names, diagnostics, space and copies
 
     async def rename_node(self, node: str, name: str) -> None:
-        """Give a running node another name. `node`: its present name, its id or the beginning of it.
+        """Rename a running node. `node` is its current name, its id or a prefix of the id.
 
-        InvalidInput: there is no such node, or the name is invalid. Refused: another member has this name.
-        PeerUnreachable: the node does not run.
+        Raises InvalidInput if there is no such node or the name is invalid, Refused if another member has this name,
+        and PeerUnreachable if the node is not running.
         """
         await self._call(messages.RenameNode(node, name), Done)
 
     async def examine(self) -> list[MemberExamined]:
-        """How this node and the others reach each other, and by how much their clocks differ. Takes some seconds."""
+        """Test the connectivity between this node and the others, and measure clock skew. Takes a few seconds."""
         reply = await self._call(messages.ExamineCluster(), messages.ClusterExamined)
         return reply.members
 
     async def held(self, deleted_after_ms: int = 0, arrived_after_ms: int = 0, *, release: bool = False) -> HeldFound:
-        """What this machine's vault still has although it was ordered to delete it. `release`: delete that now.
+        """Report the chunks that this machine's vault keeps under its deletion hold. With `release`, delete them now.
 
-        Only what was ordered away, and had arrived, after these times by the vault's wall clock.
+        Only chunks whose deletion was requested after `deleted_after_ms` and that arrived after `arrived_after_ms` are
+        included. Both times refer to the vault's wall clock.
         """
         request = messages.FindHeld(deleted_after_ms, arrived_after_ms, release)
         return await self._call(request, messages.HeldFound)
 
     async def free(self, kinds: str | Iterable[str] = ()) -> FreeableFound:
-        """What can be deleted to make room. With `kinds` (`Freeable.kind`), these are deleted, in the background.
+        """Report what could be deleted to free up space, and delete the given `kinds` in the background.
 
-        InvalidInput: there is no such kind. Refused: a lock, or a member that runs an older dfs.
+        `kinds` are values of `Freeable.kind`. Raises InvalidInput if a kind is unknown, and Refused if a lock prevents
+        the deletion or a member runs an older release.
         """
         request = FreeSpace(several(kinds, str))
         return await self._call(request, FreeableFound, timeout_s=FREE_TIMEOUT_S, protocol=SPACE)
 
     async def copies(self, path: str = "", *, sizes: bool = True) -> CopiesListed:
-        """How many copies of its files a folder has, or a single file, and how much space they take.
+        """Return the number of copies of a folder or a single file, and the space that its files use.
 
-        Without `path`: all folders with a number of their own, after one entry for all other files. Without `sizes`,
-        which takes a while for millions of files, these are 0.
+        Without `path`, return one entry for the cluster's default, followed by every folder that has its own number of
+        copies. Computing sizes takes a while for millions of files; with `sizes=False` they are reported as 0.
         """
         return await self._call(ListCopies(path, sizes), CopiesListed, protocol=COPIES)
 
     async def set_copies(self, path: str, copies: int) -> None:
-        """Give a folder, or a single file, a number of copies; 0: as the folder above it has.
+        """Set the number of copies for a folder or a single file. With 0, it inherits the parent folder's number.
 
-        The nearest folder counts. Copies are made and deleted in the background. InvalidInput: the number is not
-        possible. Refused: a node runs an older dfs.
+        The closest enclosing folder with a number applies to a file. Copies are added and deleted in the background.
+        Raises InvalidInput if the number is not allowed, and Refused if a node runs an older release.
         """
         await self._call(ChooseCopies(path, copies), Done, protocol=COPIES)
 
     # -- layout
 
     async def layout(self) -> LayoutFound:
-        """The nodes with their zones, capacities, states and stored bytes, and how much more the cluster can store."""
+        """Return each node's zone, capacity, state and stored bytes, and how much more the cluster can store."""
         return await self._call(messages.GetLayout(), messages.LayoutFound)
 
     async def preview_layout(self, changes: MemberChange | Iterable[MemberChange], copies: int = 0) -> LayoutPreviewed:
-        """What these changes would move and risk, without making them. `copies`: another number of wanted copies."""
+        """Return how much data the layout changes would move or put at risk, without applying them.
+
+        If `copies` is not 0, the preview assumes that target number of copies.
+        """
         request = messages.PreviewLayout(several(changes, messages.MemberChange), copies)
         return await self._call(request, messages.LayoutPreviewed)
 
     async def change_layout(self, changes: MemberChange | Iterable[MemberChange], revision: int = 0) -> None:
-        """Change the layout. With the `revision` of a preview, StaleLayout: the layout has changed since then."""
+        """Apply changes to the layout.
+
+        If `revision` is given (from a preview), raises StaleLayout if the layout has changed since that preview.
+        """
         request = messages.ChangeLayout(several(changes, messages.MemberChange), revision)
         await self._call(request, Done)
 
-    # -- access keys for object storage
+    # -- access keys
 
     async def create_access(
         self,
@@ -131,70 +139,84 @@ class AdministrationCalls(Calls):
         key_id: str = "",
         secret: str = "",
     ) -> AccessKey:
-        """Create an access key for object storage, optionally for one `bucket` only. The secret is returned only here.
+        """Create an S3 access key, optionally restricted to one `bucket`. The result includes its secret.
 
-        Without `deletes`, the key stores new objects and versions, but removes none. `prefix`: only objects of the
-        bucket that begin with it. `public`: for gateways. `key_id` and `secret`: those that programs have already, from
-        another service. Refused: the name or the id is taken, or a node runs an older dfs.
+        With `deletes=False`, the key can add objects and versions but not remove any. `prefix` restricts it to the
+        bucket's objects with that prefix. `public` is used by S3 gateways to record a grant of anonymous access.
+        `key_id` and `secret` import existing credentials from another service.
+
+        Raises Refused if the name or id is already in use, or if a node runs an older release.
         """
         can = "" if deletes else "add"
         request = messages.CreateAccess(name, read_only, bucket, can, prefix, public, key_id, secret)
         limited = not deletes or prefix
         made = await self._call(request, messages.AccessKey, protocol=LIMITS if limited else 1)
-        if key_id and made.access_key_id != key_id:  # the node does not know these fields
+        if key_id and made.access_key_id != key_id:  # an older node ignores these fields
             await self.revoke_access(made.access_key_id)
-            raise Refused("version", "this node runs an older dfs, which cannot take over access keys: upgrade it")
+            raise Refused("version", "this node runs an older dfs, which cannot import access keys: upgrade it")
         return made
 
     async def list_access(self) -> list[AccessEntry]:
-        """All access keys by name, without their secrets."""
+        """Return all access keys, sorted by name, without their secrets."""
         listed = await self._call(messages.ListAccess(), messages.AccessListed)
         return listed.keys
 
     async def revoke_access(self, key: str) -> None:
-        """Delete an access key by its name or id. Every node refuses it within a second. NotFound."""
+        """Delete an access key by its name or id. Every node rejects the key within a second.
+
+        Raises NotFound if there is no such key.
+        """
         await self._call(messages.DeleteAccess(key), Done)
 
     async def find_access(self, access_key_id: str) -> AccessKey:
-        """The secret and permissions of an access key, for programs on the node's machine. KeyNotFound."""
+        """Return the secret and permissions of an access key. Only programs on the node's machine may call this.
+
+        Raises KeyNotFound if there is no such key.
+        """
         request = messages.FindAccess(access_key_id, limits=True)
         return await self._call(request, messages.AccessKey, timeout_s=REQUEST_TIMEOUT_S)
 
     # -- alerts
 
     async def alerts(self) -> AlertsListed:
-        """Who is told of problems, and the newest messages, the last one at the end."""
+        """Return the alert receivers and the most recent alert messages, oldest first."""
         return await self._call(alert_messages.ListAlerts(), alert_messages.AlertsListed, protocol=ALERTS)
 
     async def add_alert(self, kind: str, address: str) -> Receiver:
-        """Tell somebody of problems: a `webhook` or `ntfy` topic by its URL, or by `mail` to an address.
+        """Add an alert receiver. `kind` is `webhook` or `ntfy` with a URL as `address`, or `mail` with a mail address.
 
-        Mail goes through the mail server of the node's machine. Instead of an address, a command can send it.
+        Mail is sent through the mail server on the node's machine; `address` may instead be a command that sends it.
 
-        Only on the machine of a full node. InvalidInput: the address cannot work.
+        Works only on the machine of a full node. Raises InvalidInput if the address is not usable.
         """
         return await self._call(alert_messages.AddAlert(kind, address), alert_messages.Receiver, protocol=ALERTS)
 
     async def remove_alert(self, receiver: str) -> None:
-        """Tell the receiver with this id nothing more. Only on the machine of a full node. NotFound."""
+        """Remove the alert receiver with this id. Works only on the machine of a full node.
+
+        Raises NotFound if there is no such receiver.
+        """
         await self._call(alert_messages.RemoveAlert(receiver), Done, protocol=ALERTS)
 
     async def try_alerts(self, receiver: str = "") -> list[AlertTried]:
-        """Send a test message to the receiver with this id, or to all. Only on the machine of a full node. NotFound."""
+        """Send a test alert to the receiver with this id, or to all receivers if `receiver` is empty.
+
+        Works only on the machine of a full node. Raises NotFound if there is no such receiver.
+        """
         tried = await self._call(alert_messages.TryAlerts(receiver), alert_messages.AlertsTried, protocol=ALERTS)
         return tried.tried
 
-    # -- versions that are locked or deleted for ever
+    # -- locking and permanently deleting versions
 
     async def mark_removed(self, key: str, expects: int = -1) -> None:
-        """Add a removal to the history of a key, also if it is removed already or never existed.
+        """Add a removal (an S3 delete marker) to a key's history, even if the key is removed or never existed.
 
-        VersionChanged: the current version is not `expects`. Refused: a node runs an older dfs.
+        Raises VersionChanged if the current version is not `expects`, and Refused if a node runs an older release.
         """
         await self._call(messages.MarkKeyRemoved(key, expects), Done, protocol=LOCKS)
 
     async def find_lock(self, version: int) -> LockFound:
-        """The lock of a version."""
+        """Return the object lock of a version: its mode, its expiry and its legal hold."""
         return await self._call(messages.FindLock(version), messages.LockFound, protocol=LOCKS)
 
     async def lock(
@@ -207,61 +229,71 @@ class AdministrationCalls(Calls):
         hold: int = -1,
         bypass: bool = False,
     ) -> None:
-        """Lock a version of a key until a moment, so that no node deletes it, or change its lock.
+        """Lock a version of a key so that no node deletes it before `until`, or change its existing lock.
 
-        `mode`: "governance", "compliance" (it can only be made longer), empty for none, or "-" to leave it as it is.
-        `hold`: 1 locks the version until 0 is given. `bypass` allows shortening a lock in governance mode. Refused: the
-        lock does not allow it, or a node runs an older dfs.
+        `mode` is "governance", "compliance" (the lock can only be extended), "" to remove the lock, or "-" to leave it
+        unchanged. `hold=1` sets a legal hold, which lasts until `hold=0` clears it. `bypass` allows shortening a lock
+        in governance mode.
+
+        Raises Refused if the existing lock forbids the change, or if a node runs an older release.
         """
         until_ms = round(until.timestamp() * 1000) if until else 0
         request = messages.LockKeyVersion(key, version, mode, until_ms, hold, bypass)
         await self._call(request, Done, protocol=LOCKS)
 
     async def forget(self, key: str, version: int, *, bypass: bool = False) -> None:
-        """Delete one version or removal of a key for ever. If it was current, the newest remaining one becomes current.
+        """Permanently delete one version or removal of a key. If it was current, the newest remaining one takes over.
 
-        `bypass`: also if it is locked in governance mode. VersionNotFound. Refused: the version is locked, a node runs
-        an older dfs, or nothing may be deleted after a forced recovery.
+        With `bypass`, a lock in governance mode is ignored. Raises VersionNotFound if there is no such version. Raises
+        Refused if the version is locked, a node runs an older release, or deletions are paused after a forced recovery.
         """
         await self._call(messages.ForgetVersion(key, version, bypass), Done, protocol=LOCKS if bypass else 1)
 
-    # -- links between nodes; `node` is the full id of another member, else NotFound
+    # -- connections between nodes; `node` must be the full id of another member, or NotFound is raised
 
     async def disconnect_peer(self, node: str) -> None:
-        """Close the node's links to `node`. Both dial again at once. NotFound: there is no link."""
+        """Close the node's connections to `node`. Both sides reconnect immediately.
+
+        Raises NotFound if they are not connected.
+        """
         await self._call(messages.DisconnectPeer(node), Done, timeout_s=REQUEST_TIMEOUT_S)
 
     async def ban_peer(self, node: str, for_s: float = BAN_S_DEFAULT) -> None:
-        """Let the node refuse links with `node` for `for_s` seconds, or until it restarts.
+        """Make the node refuse connections with `node` for `for_s` seconds, or until it restarts.
 
-        InvalidInput: not 1 … BAN_S_MAX. Refused: too few voters would remain reachable.
+        Raises InvalidInput if `for_s` is not between 1 and BAN_S_MAX, and Refused if too few voters would remain
+        reachable.
         """
         await self._call(messages.BanPeer(node, for_s), Done, timeout_s=REQUEST_TIMEOUT_S)
 
     async def allow_peer(self, node: str) -> None:
-        """End the ban of `node` and dial it at once. NotFound: it is not banned."""
+        """Lift the ban on `node` and reconnect to it immediately. Raises NotFound if it is not banned."""
         await self._call(messages.AllowPeer(node), Done, timeout_s=REQUEST_TIMEOUT_S)
 
     # -- background work and repair
 
     async def workers(self) -> list[WorkerStatus]:
-        """The node's background workers with their work, queues and last errors."""
+        """Return the node's background workers with their current activity, queues and latest errors."""
         return (await self._call(messages.GetWorkers(), messages.WorkersListed, timeout_s=REQUEST_TIMEOUT_S)).workers
 
     async def set_worker(self, name: str, action: str, pace: float = 0.0, hours: str = "any") -> WorkerStatus:
-        """`pause` or `resume` a worker of this node, or set its `pace` or its `hours` (like 1-6, or any).
+        """Control a background worker of this node. The change persists across restarts.
 
-        This survives restarts. NotFound, InvalidInput.
+        `action` is "pause", "resume", "pace" (throttle it to `pace`) or "hours" (run it only during `hours`, such as
+        "1-6" or "any"). Raises NotFound if there is no such worker, and InvalidInput if the action or its value is
+        invalid.
         """
         request = messages.SetWorker(name, action, pace, hours)
         return await self._call(request, messages.WorkerStatus, timeout_s=REQUEST_TIMEOUT_S)
 
     async def health(self) -> HealthFound:
-        """The state of all chunks in the cluster, as the leader counted them last. Every node returns the same."""
+        """Return the health of all chunks in the cluster, from the leader's latest count. All nodes report the same."""
         return await self._call(messages.GetHealth(), messages.HealthFound, timeout_s=REQUEST_TIMEOUT_S)
 
     async def short_files(self) -> AsyncIterator[HealthItem]:
-        """The versions with chunks that have too few copies, in key order. NoMajority: there is no leader to ask."""
+        """Yield the versions that have under-replicated chunks, in key order. Raises NoMajority if there is no
+        leader.
+        """
         key, version = "", 0
         while True:
             page = await self._call(messages.ListItems(key, version), messages.ItemsListed)
@@ -272,10 +304,11 @@ class AdministrationCalls(Calls):
             key, version = page.key, page.version
 
     async def unreadable_keys(self, prefix: str = "") -> AsyncIterator[KeyEntry]:
-        """The current versions below `prefix` with a chunk that no reachable node has, in UTF-8 order of their keys.
+        """Yield the current versions under `prefix` that have a chunk which no reachable node holds, in key order.
 
-        The chunk is lost, or on an absent node. To restore it, store an intact original under the same key. This is one
-        request while `health` counts no such chunk; otherwise all holders are asked for every chunk below `prefix`.
+        Such a chunk is lost or on an offline node. To repair the file, store an intact original under the same key. If
+        `health` counts no such chunks, this takes one request; otherwise the holders of every chunk under `prefix` are
+        queried.
         """
         if all_readable((await self.health()).report):
             return
@@ -284,7 +317,7 @@ class AdministrationCalls(Calls):
             page = await self._call(ListKeys(prefix, after, copies=True), KeyPage)
             for entry in page.entries:
                 copies = entry.copies
-                if copies < 0:  # a listing does not count the chunks of very large files
+                if copies < 0:  # listings do not count the copies of very large files
                     asked = StatKey(entry.key, entry.version)
                     copies = (await self._call(asked, KeyDetail)).entry.copies
                 if copies == 0:
@@ -294,10 +327,11 @@ class AdministrationCalls(Calls):
             after = page.after
 
     async def mend(self, key: str, path: Path | str, version: int = 0) -> FileMended:
-        """Restore lost chunks of a stored version from the file at `path`, a copy of that version.
+        """Repair a stored version by restoring its lost chunks from a local copy of the file at `path`.
 
-        Where the file differs or is shorter, chunks stay missing. No new version is created. KeyNotFound,
-        VersionNotFound; FileUnusable: the file cannot be read; FileChanged: it was changed meanwhile.
+        No new version is created. Chunks stay missing where the local file differs or is too short. Raises KeyNotFound
+        or VersionNotFound if the version does not exist, FileUnusable if the file cannot be read, and FileChanged if it
+        changes while it is read.
         """
         source = await upload.open_file(Path(path))
         try:
@@ -314,31 +348,33 @@ class AdministrationCalls(Calls):
         return reply
 
     async def give_up_versions(self, key: str, versions: int | Sequence[int]) -> list[int]:
-        """Delete these older versions of a key for ever, regardless of the retention. Returns the deleted ones.
+        """Permanently delete these old versions of a key, regardless of retention, and return the deleted numbers.
 
-        This is for versions with lost chunks. The current version stays: restore another one or remove the key first.
+        This is meant for versions with lost chunks. The current version is never deleted: first restore another version
+        or remove the key.
         """
         request = messages.GiveUpVersions(key, several(versions, int))
         return (await self._call(request, messages.VersionsGivenUp)).versions
 
     async def scrub(self) -> ScrubStatus:
-        """The progress of the node's check of its chunks."""
+        """Return the progress of the node's scrub pass, which verifies the chunks on its disk."""
         return await self._call(messages.GetScrub(), messages.ScrubStatus, timeout_s=REQUEST_TIMEOUT_S)
 
     async def start_scrub(self) -> ScrubStatus:
-        """Let the node check all its chunks now. `scrub` returns the progress."""
+        """Start a scrub pass over all chunks of the node now. `scrub` reports its progress."""
         return await self._call(messages.StartScrub(), messages.ScrubStatus, timeout_s=REQUEST_TIMEOUT_S)
 
     async def repair(self) -> RepairStarted:
-        """Let all nodes repair at once what is queued, and the leader compare all inventories with the catalog."""
+        """Make all nodes run their queued repairs now, and make the leader check their chunks against the catalog."""
         return await self._call(messages.StartRepair(), messages.RepairStarted)
 
     async def verify(
         self, key: str, version: int = 0, *, progress: Callable[[int, int], None] | None = None
     ) -> KeyVerified:
-        """Let all holders read their copies of a key's chunks again. Damaged and missing copies are replaced.
+        """Make every holder reread its copies of a key's chunks. Damaged and missing copies are replaced.
 
-        `progress` is called with the number of checked chunks and their total. KeyNotFound, VersionNotFound.
+        `progress` is called with the number of chunks checked and the total. Raises KeyNotFound or VersionNotFound if
+        the key or version does not exist.
         """
         link = await self._open_link()
         with naming_loss(link):
@@ -353,25 +389,31 @@ class AdministrationCalls(Calls):
     # -- recovery
 
     async def confirm_recovery(self) -> None:
-        """Confirm that the recovery sheet is in a safe place. `status` then stops asking, on all nodes."""
+        """Confirm that the recovery sheet is in a safe place. This ends the reminder in `status` on all nodes."""
         await self._call(ConfirmRecovery(), Done)
 
     async def lift_hold(self) -> None:
-        """Allow garbage collection and expiry again after a forced recovery."""
+        """End the GC pause that follows a forced recovery, so that garbage collection and expiry run again."""
         await self._call(messages.LiftForcedHold(), Done)
 
     async def secret_epochs(self) -> SecretEpochsListed:
-        """The secret epochs with the hashes of their secrets; the current one is last."""
+        """Return the epochs of the cluster secret, each with the hash of its secret. The current epoch is last."""
         return await self._call(messages.GetSecretEpochs(), messages.SecretEpochsListed)
 
     async def rotate_secret(self) -> SecretRotated:
-        """Start a new secret epoch. NoMajority: too few voters could store the secret, and nothing was changed."""
+        """Rotate the cluster secret by starting a new epoch.
+
+        Raises NoMajority if too few voters could store the new secret; nothing is changed then.
+        """
         return await self._call(messages.RotateSecret(), messages.SecretRotated)
 
     async def snapshots(self) -> SnapshotsListed:
-        """The stored catalog snapshots, and how many nodes have a pointer to each."""
+        """Return the stored catalog snapshots, and for each the number of nodes that have a pointer to it."""
         return await self._call(messages.GetSnapshots(), messages.SnapshotsListed)
 
     async def take_snapshot(self) -> SnapshotsListed:
-        """Store a snapshot of the catalog now. Returns when the log refers to it; errors as for a store."""
+        """Store a snapshot of the catalog now, and return once the log references it.
+
+        Raises the same errors as an upload if too few nodes are available.
+        """
         return await self._call(messages.TakeSnapshot(), messages.SnapshotsListed, timeout_s=SNAPSHOT_TIMEOUT_S)

@@ -1,7 +1,7 @@
-"""Exchanging two names in one step, so that nothing is lost that somebody writes at that moment.
+"""Swap two file names atomically, so that replacing a file cannot lose a concurrent write to it.
 
-A file that is replaced by a rename is gone, even if another program has saved it a microsecond before. After an
-exchange it still has the other name, and can be looked at.
+A file that is replaced by a plain rename is gone, even if another program saved it a microsecond earlier. After a swap
+the old file still exists under the other name, so the caller can check whether it was modified.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ _RENAME_SWAP = 2  # renamex_np(2) of macOS
 
 
 @cache
-def _call() -> Callable[[bytes, bytes], int] | None:
-    import ctypes  # only replacing compared files needs it
+def _load_swap_function() -> Callable[[bytes, bytes], int] | None:
+    import ctypes  # imported late: it is only needed to replace a file conditionally
 
     library = ctypes.CDLL(None)
     if sys.platform == "darwin" and hasattr(library, "renamex_np"):
@@ -29,12 +29,15 @@ def _call() -> Callable[[bytes, bytes], int] | None:
 
 
 def exchange(one: Path, other: Path) -> bool:
-    """Give each file the name of the other one. False: nothing was done, mostly because this is not possible here."""
-    call = _call()
+    """Swap the names of two files atomically. Returns False if nothing was done, usually for lack of OS support."""
+    call = _load_swap_function()
     return call is not None and call(os.fsencode(one), os.fsencode(other)) == 0
 
 
 def looks_untouched(path: Path, before: os.stat_result) -> bool:
-    """Whether a renamed file looks as before. Its ctime has changed, and in some file systems also its inode."""
+    """Return whether a renamed file still has the size and mtime in `before`.
+
+    The ctime and inode are not compared: a rename changes the ctime, and on some file systems the inode.
+    """
     now = path.lstat()
     return (now.st_size, now.st_mtime_ns) == (before.st_size, before.st_mtime_ns)

@@ -1,4 +1,8 @@
-"""Transferring many files with one request each way; their contents follow on its stream."""
+"""Upload or download a batch of small files with one request.
+
+The request or reply lists the files, and their contents follow on the same stream. One request per file would cost a
+round trip each, and for uploads a log entry each.
+"""
 
 from __future__ import annotations
 
@@ -50,19 +54,22 @@ from dfs_core.util.batcher import Batcher
 if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
-_PROTOCOL = 5  # the first version in which the contents follow; before it, each file has at most INLINE_BYTES_MAX
-SHORT_BYTES = 64 * 1024  # so few bytes go with the request itself
-READ_BYTES = 128 * 1024  # so large a content comes with its entry, if somebody reads it
-_PAUSE_S = 0.2  # between repetitions
+_PROTOCOL = 5  # first protocol version that streams the contents; before it, a file has at most INLINE_BYTES_MAX
+SHORT_BYTES = 64 * 1024  # contents up to this total size are sent inside the request
+READ_BYTES = 128 * 1024  # `find(small=True)` requests contents up to this size along with their entries
+_RETRY_DELAY_S = 0.2  # between retries
 Dial = Callable[[], Awaitable["Link"]]
 
 
 EntryAndContent = tuple[KeyEntry, bytes]
-_AT_ONCE = 2  # messages of a kind; with one, two callers that ask by turns would wait for each other
+_CONCURRENCY = 2  # requests of each kind in flight; with only one, two alternating callers would wait for each other
 
 
 class RequestBatchers:
-    """Short calls of many callers that wait at the same time: one message for all of them costs little more."""
+    """Batchers that coalesce concurrent lookups, small uploads and removals into one request of each kind.
+
+    A request for many keys costs little more than a request for one.
+    """
 
     def __init__(
         self,
@@ -70,38 +77,49 @@ class RequestBatchers:
         store: Callable[[Sequence[SmallFile]], Awaitable[Sequence[FileStored | DfsError]]],
         remove: Callable[[Sequence[str]], Awaitable[Sequence[bool]]],
     ) -> None:
-        self.finds: Batcher[str, EntryAndContent] = Batcher(find, at_once=_AT_ONCE, questions_max=FOUND_FILES_MAX)
+        self.finds: Batcher[str, EntryAndContent] = Batcher(find, at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX)
         self.reads: Batcher[str, EntryAndContent] = Batcher(
-            partial(find, small=True), at_once=_AT_ONCE, questions_max=FOUND_FILES_MAX
+            partial(find, small=True), at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX
         )
-        self._short: Batcher[SmallFile, FileStored] = Batcher(store, at_once=_AT_ONCE, questions_max=FOUND_FILES_MAX)
-        self._others: Batcher[SmallFile, FileStored] = Batcher(store, questions_max=FOUND_FILES_MAX)
-        self.removals: Batcher[str, bool] = Batcher(remove, at_once=_AT_ONCE, questions_max=FOUND_FILES_MAX)
+        self._inline_uploads: Batcher[SmallFile, FileStored] = Batcher(
+            store, at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX
+        )
+        self._chunked_uploads: Batcher[SmallFile, FileStored] = Batcher(store, questions_max=FOUND_FILES_MAX)
+        self.removals: Batcher[str, bool] = Batcher(remove, at_once=_CONCURRENCY, questions_max=FOUND_FILES_MAX)
 
     async def store(self, file: SmallFile) -> FileStored:
-        """Store a file. One that needs copies of a chunk, too, gains more from larger groups than from two at once."""
-        return await (self._short if len(file.content) <= INLINE_BYTES_MAX else self._others).ask(file)
+        """Upload one small file as part of a batch.
+
+        Files too large to be stored inline need chunks replicated, and gain more from larger batches than from
+        concurrent ones. They therefore have a separate batcher, with one request in flight.
+        """
+        return await (self._inline_uploads if len(file.content) <= INLINE_BYTES_MAX else self._chunked_uploads).ask(
+            file
+        )
 
 
 def checked(file: FoundFile) -> EntryAndContent | DfsError:
-    """The entry and the content, or the error; also if the content is not what was stored."""
+    """Return the entry and content of one lookup result, or its error. Content with a wrong hash is an
+    IntegrityError.
+    """
     if file.entry is None:
         return from_wire(file.code, file.text, file.facts)
     if file.content and blake3(file.content).hexdigest() != file.entry.hash:
-        return IntegrityError(f"{file.entry.key!r}: the received data is wrong; do not use it")
+        return IntegrityError(f"{file.entry.key!r}: the received data is corrupt; do not use it")
     return file.entry, file.content
 
 
 def may_follow(link: Link) -> bool:
-    """Whether the node takes and sends the contents on the request's stream."""
+    """Return whether the node can send and receive the contents of a batch on the request's stream."""
     return link.hello.protocol_max >= _PROTOCOL
 
 
 async def store_together(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
-    """Store files with one request, and repeat it after a lost link.
+    """Upload a batch of files with one request, and retry it if the connection is lost.
 
-    Repetitions store nothing twice, since each file has an id. OutcomeUnknown: the node did not return within
-    SETTLE_TIMEOUT_S, or was lost again after that time. Other errors of the first attempt are raised unchanged.
+    A retry stores nothing twice, because each file has an upload id. Raises OutcomeUnknown if no node is reachable
+    within SETTLE_TIMEOUT_S, or if a retry fails after that time. Other errors of the first attempt are raised
+    unchanged.
     """
 
     async def send() -> FilesStored:
@@ -120,31 +138,31 @@ async def store_together(files: Sequence[SmallFile], dial: Dial) -> FilesStored:
     while True:
         await until_answered(dial, unknown, lost)
         try:
-            return await send()  # without a deadline: on slow links it takes longer than SETTLE_TIMEOUT_S
+            return await send()  # no deadline: on a slow network this takes longer than SETTLE_TIMEOUT_S
         except (NodeNotRunning, NoMajority, PeerError) as error:
             if now() > end:
                 raise unknown from error
-        await asyncio.sleep(_PAUSE_S)
+        await asyncio.sleep(_RETRY_DELAY_S)
 
 
 async def _send(link: Link, files: Sequence[SmallFile]) -> FilesStored:
-    follow = may_follow(link) and sum(len(file.content) for file in files) > SHORT_BYTES
+    streamed = may_follow(link) and sum(len(file.content) for file in files) > SHORT_BYTES
     request = StoreFiles(list(files))
-    if follow:
+    if streamed:
         described = [msgspec.structs.replace(file, content=b"") for file in files]
         request = StoreFiles(described, [len(file.content) for file in files])
-    async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S, last=not follow) as exchange:
-        if follow:
+    async with await link.open(request, timeout_s=REQUEST_TIMEOUT_S, last=not streamed) as exchange:
+        if streamed:
             for block in _blocks([file.content for file in files]):
                 await exchange.send(block)
             await exchange.finish()
-        reply = await exchange.replied()  # without a deadline: the node sends the contents to others first
+        reply = await exchange.replied()  # no deadline: the node replicates the contents before it replies
     assert isinstance(reply, FilesStored)
     return reply
 
 
 def _blocks(contents: Sequence[bytes]) -> Iterator[bytes]:
-    """The contents one after the other, small ones joined to blocks."""
+    """Yield the contents in order, joining small ones into blocks of about FRAME_BYTES_MAX."""
     small: list[bytes] = []
     size = 0
     for content in contents:
@@ -162,26 +180,30 @@ def _blocks(contents: Sequence[bytes]) -> Iterator[bytes]:
 
 
 async def retrieve_together(link: Link, entries: Sequence[KeyEntry], *, views: bool = False) -> list[SmallContent]:
-    """The contents of these versions, checked with their hashes; with `views`, they are not copied. PeerError."""
+    """Download the contents of these versions with one request, and verify their hashes.
+
+    A content that is missing or has the wrong hash is returned with `known` false. With `views`, contents may be
+    memoryviews of the receive buffer instead of copies. Raises PeerError if the connection fails.
+    """
     files = [FileVersion(entry.key, entry.version) for entry in entries]
     size_max = min(sum(entry.size for entry in entries), GROUP_BYTES_MAX) if may_follow(link) else 0
     async with await link.open(RetrieveFiles(files, size_max), timeout_s=REQUEST_TIMEOUT_S) as exchange:
-        reply = await exchange.replied()  # the node fetches the contents from others first
+        reply = await exchange.replied()  # no deadline: the node first fetches the contents from other nodes
         assert isinstance(reply, FilesRetrieved)
         if not reply.sizes:
-            return await asyncio.to_thread(_checked, reply.contents, [one.content for one in reply.contents])
+            return await asyncio.to_thread(_verify_contents, reply.contents, [one.content for one in reply.contents])
         size = sum(reply.sizes)
         if len(reply.sizes) != len(reply.contents) or min(reply.sizes) < 0 or size > size_max:
-            raise RemoteProtocolError(f"{size} bytes were announced, at most {size_max} are wanted")
+            raise RemoteProtocolError(f"the node announced {size} bytes, but at most {size_max} were requested")
         data = memoryview(bytearray(size))
         if await exchange.read_into(data) != size:
-            raise RemoteProtocolError(f"{size} bytes were announced, but fewer arrived")
+            raise RemoteProtocolError(f"the node announced {size} bytes but sent fewer")
     ends = accumulate(reply.sizes)
     contents = [data[end - length : end] for length, end in zip(reply.sizes, ends, strict=True)]
-    return await asyncio.to_thread(_checked, reply.contents, contents, views=views)
+    return await asyncio.to_thread(_verify_contents, reply.contents, contents, views=views)
 
 
-def _checked(
+def _verify_contents(
     files: Sequence[SmallContent], contents: Sequence[bytes | memoryview], *, views: bool = False
 ) -> list[SmallContent]:
     return [

@@ -1,8 +1,8 @@
-"""`SyncClient`: the calls of `Client` without `async`, for scripts and notebooks.
+"""`SyncClient`, the blocking client: the methods of `Client` without `async`, for scripts and notebooks.
 
-They run in an event loop of their own, in one thread for all clients of the process, so they also work where a loop
-is running already. The methods are made from those of `Client`; `blocking.pyi` tells type checkers about them and is
-written by `docs/make_sync.py`.
+Calls run on a separate event loop, in one background thread that all clients of the process share, so they also work
+where an event loop is already running. The methods are generated from those of `Client` at import time. Their type
+stubs are in `blocking.pyi`, which `docs/make_sync.py` writes.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _BLOCK_BYTES = 2**20
 
 
 class _Loop:
-    """An event loop in a thread, for this process. A fork leaves the thread behind, so a child begins another one."""
+    """The process's background event loop and its thread. Threads do not survive a fork, so a child starts its own."""
 
     _started: tuple[int, _Loop] | None = None
     _starting = threading.Lock()
@@ -40,7 +40,8 @@ class _Loop:
 
     def _run_forever(self) -> None:
         while True:
-            with contextlib.suppress(SystemExit, KeyboardInterrupt):  # they stop a loop; the caller gets them, too
+            # Keep the loop running; the caller still gets them
+            with contextlib.suppress(SystemExit, KeyboardInterrupt):
                 self._loop.run_forever()
 
     @classmethod
@@ -50,19 +51,19 @@ class _Loop:
                 cls._started = os.getpid(), cls()
             return cls._started[1]
 
-    def obstacle(self) -> str:
-        """Why a call could only wait for ever; empty: it can be made."""
+    def deadlock_reason(self) -> str:
+        """Return the reason why a blocking call would deadlock now, or "" if it is safe to make one."""
         if threading.current_thread() is self._thread:
-            return "a callback of a SyncClient may not call it: the callback would wait for itself"
-        if sys.is_finalizing():  # the thread is gone, and nobody would answer
-            return "the program is ending; close files and clients before"
+            return "a SyncClient cannot be called from its own callback: the callback would wait for itself"
+        if sys.is_finalizing():  # the loop's thread no longer runs
+            return "the interpreter is shutting down; close files and clients before the program exits"
         return ""
 
     def run(self, work: Coroutine[Any, Any, Any]) -> Any:
-        """Wait for `work`. An interrupt cancels it."""
-        if obstacle := self.obstacle():
+        """Run `work` on the background loop and wait for its result. A KeyboardInterrupt cancels it."""
+        if reason := self.deadlock_reason():
             work.close()
-            raise RuntimeError(obstacle)
+            raise RuntimeError(reason)
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         try:
             return future.result()
@@ -72,12 +73,12 @@ class _Loop:
 
 
 def run(work: Coroutine[Any, Any, Any]) -> Any:
-    """What `work` returns. It runs in the loop of all clients."""
+    """Run the coroutine `work` on the event loop that all blocking clients share, and return its result."""
     return _Loop.of_process().run(work)
 
 
 class SyncRetrieval:
-    """One retrieve under way: iterate its blocks, or read them. As `Retrieval`."""
+    """A download in progress, the blocking form of `Retrieval`. Iterate over its blocks, or call `read_into`."""
 
     def __init__(self, retrieval: Retrieval) -> None:
         self._retrieval = retrieval
@@ -85,15 +86,18 @@ class SyncRetrieval:
         self.start, self.length = retrieval.start, retrieval.length
 
     def __iter__(self) -> Iterator[bytes]:
-        return _iterated(aiter(self._retrieval))
+        return _iterate_blocking(aiter(self._retrieval))
 
     def read_into(self, buffer: memoryview) -> int:
-        """Fill `buffer` as far as the file goes; 0 at the end."""
+        """Read the next bytes into `buffer` and return their number, or 0 at the end of the file."""
         return int(run(self._retrieval.read_into(buffer)))
 
 
 class SyncClient:
-    """The verbs of one node. Made by `connect`; close it, or use it as `with SyncClient.connect(...)`."""
+    """A blocking connection to a node, with the same methods as `Client`.
+
+    Use `with SyncClient.connect() as client:`, or call `connect` and later `close`.
+    """
 
     def __init__(self, connect: Callable[[], Coroutine[Any, Any, Client]]) -> None:
         self._connect = connect
@@ -121,27 +125,27 @@ class SyncClient:
         self.close()
 
     def close(self) -> None:
-        """Close the link. Later calls raise RuntimeError."""
+        """Close the connection. Later calls raise RuntimeError."""
         if not self._closed:
             self._closed = True
             if self._connected[0] == os.getpid():
                 run(self._connected[1].close())
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """What is sent to another process connects there."""
+        """Pickle only the means to connect, so that the receiving process opens its own connection."""
         return type(self), (self._connect,)
 
     @property
     def client(self) -> Client:
-        """The client behind it, for `run`."""
+        """The underlying async `Client`. Pass its coroutines to `run`."""
         if self._closed:
             raise RuntimeError("this client is closed; connect again with SyncClient.connect()")
-        if self._connected[0] != os.getpid():  # a fork shares the parent's link, which only one of them may use
+        if self._connected[0] != os.getpid():  # a forked child must not use its parent's connection
             self._connected = os.getpid(), run(self._connect())
         return self._connected[1]
 
 
-def _called(method: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_coroutine(method: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(method)
     def call(self: SyncClient, *arguments: Any, **named: Any) -> Any:
         arguments, named = tuple(map(_as_async, arguments)), {name: _as_async(one) for name, one in named.items()}
@@ -150,15 +154,17 @@ def _called(method: Callable[..., Any]) -> Callable[..., Any]:
     return call
 
 
-def _listed(method: Callable[..., AsyncIterator[Any]]) -> Callable[..., Iterator[Any]]:
+def _wrap_generator(method: Callable[..., AsyncIterator[Any]]) -> Callable[..., Iterator[Any]]:
     @functools.wraps(method)
     def iterate(self: SyncClient, *arguments: Any, **named: Any) -> Iterator[Any]:
-        return _iterated(method(self.client, *arguments, **named))
+        return _iterate_blocking(method(self.client, *arguments, **named))
 
     return iterate
 
 
-def _entered(method: Callable[..., contextlib.AbstractAsyncContextManager[Retrieval]]) -> Callable[..., Any]:
+def _wrap_context_manager(
+    method: Callable[..., contextlib.AbstractAsyncContextManager[Retrieval]],
+) -> Callable[..., Any]:
     @functools.wraps(method)
     @contextlib.contextmanager
     def enter(self: SyncClient, *arguments: Any, **named: Any) -> Iterator[SyncRetrieval]:
@@ -176,19 +182,23 @@ async def _awaited(work: Callable[..., Any], *arguments: Any) -> Any:
     return await work(*arguments)
 
 
-def _iterated(items: AsyncIterator[Any]) -> Iterator[Any]:
+def _iterate_blocking(items: AsyncIterator[Any]) -> Iterator[Any]:
     try:
         while (item := run(_awaited(lambda: anext(items, _END)))) is not _END:
             yield item
     finally:
-        # Python may drop an unfinished iterator in any thread, and when the program ends. Then the loop closes `items`.
-        if inspect.isasyncgen(items) and not _Loop.of_process().obstacle():
+        # Python may finalize an unfinished iterator in any thread, or at exit. If blocking is not possible here, the
+        # event loop closes `items`.
+        if inspect.isasyncgen(items) and not _Loop.of_process().deadlock_reason():
             run(items.aclose())
 
 
 def _as_async(value: Any) -> Any:
-    """A stream of blocks may be any iterator or open file; it is read in a thread, since it may block."""
-    if isinstance(value, io.IOBase):  # its iterator returns lines
+    """Wrap an open file or an iterator as an async stream of blocks, and return other values unchanged.
+
+    The stream reads in a thread, since reading may block.
+    """
+    if isinstance(value, io.IOBase):  # iterating over a file would yield lines
         return _read(iter(functools.partial(value.read, _BLOCK_BYTES), b""))
     if isinstance(value, Iterator) and not isinstance(value, AsyncIterable):
         return _read(value)
@@ -207,14 +217,14 @@ def _add_methods() -> None:
         if name.startswith("_") or name in vars(SyncClient):
             continue
         if inspect.iscoroutinefunction(method):
-            made = _called(method)
+            wrapper = _wrap_coroutine(method)
         elif inspect.isasyncgenfunction(method):
-            made = _listed(method)
+            wrapper = _wrap_generator(method)
         elif inspect.isasyncgenfunction(inspect.unwrap(method)):
-            made = _entered(method)
+            wrapper = _wrap_context_manager(method)
         else:
-            raise TypeError(f"Client.{name} has no form without async")
-        setattr(SyncClient, name, made)
+            raise TypeError(f"Client.{name} cannot be wrapped as a blocking method")
+        setattr(SyncClient, name, wrapper)
 
 
 _add_methods()

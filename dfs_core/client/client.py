@@ -1,10 +1,11 @@
-"""`Client`: all calls to a running node, over its control socket or, for operators, over TLS.
+"""`Client`, the async API of a running node. It connects over the node's control socket or, for operators, over TLS.
 
-A client has one link and dials again when a call finds it closed, so it survives a restart of its node. Unless one node
-was named, it chooses among the nodes as `connect` did, so it also goes on when its node ends for good. A call that was
-in progress when the link broke raises PeerUnreachable; what creates a version first asks any node for the outcome
-(`storing`), and a retrieve into a pipe continues. Calls may run concurrently and can be cancelled. Errors are those of
-`dfs_core.errors`, as the node raised them.
+A client has one connection and reconnects when a call finds it closed, so it survives a restart of its node. Unless a
+specific node was named, it reconnects to any node that `connect` could have chosen, so it also survives the permanent
+loss of its node. A call in progress when the connection breaks raises PeerUnreachable, with two exceptions: a call that
+creates a version first queries a node for the outcome (see `upload`), and a download into a pipe resumes.
+
+Calls may run concurrently and can be cancelled. Errors are the classes of `dfs_core.errors`, as raised by the node.
 """
 
 from __future__ import annotations
@@ -119,11 +120,13 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 Result = TypeVar("Result")
-WATCH_S_MAX = 60.0  # the longest interval that a node accepts
+WATCH_S_MAX = 60.0  # the longest report interval that a node accepts
 
 
 class NamePage(NamedTuple):
-    """A page of keys. `after` is the next page's start, empty at the end. `stale`: no leader confirmed the list."""
+    """One page of key names. Pass `after` to get the next page; it is empty on the last one. `stale` is true if no
+    leader confirmed that the listing is current.
+    """
 
     names: list[str]
     after: str
@@ -134,21 +137,21 @@ class Client(HistoryCalls, AdministrationCalls):
     """A connection to a node. Use `async with Client.connect() as client:`, or await `connect` and call `close`."""
 
     def __init__(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
-        """`dial` opens a new link when this one is closed."""
+        """Wrap an open connection. `dial` is called to open a new one after it has closed."""
         self._link, self._dial = link, dial
         self._dialling = asyncio.Lock()
-        self._gathered: batch.RequestBatchers | None = None
+        self._batchers: batch.RequestBatchers | None = None
         self._closed = False
 
     @classmethod
     def connect(
         cls, control: Path | str | None = None, *, data_dir: Path | str | None = None, timeout_s: float = 5.0
     ) -> Connecting[Self]:
-        """Connect to the node at the socket `control`, or to the node whose data is in `data_dir`.
+        """Connect to the node at the control socket `control`, or to the node whose data directory is `data_dir`.
 
-        Without either, to the node that the command line uses: this machine's own, otherwise one of the local cluster,
-        and to another one of it when that node ends. The result can be awaited or used in `async with`. NodeNotRunning:
-        no node answers within `timeout_s`.
+        With neither argument, use the same node as the command line: this machine's node, or else a node of the local
+        cluster, failing over to another one if it stops. The result can be awaited or used in `async with`. Raises
+        NodeNotRunning if no node responds within `timeout_s`.
         """
         return Connecting(cls._connect(control, data_dir, timeout_s))
 
@@ -161,7 +164,10 @@ class Client(HistoryCalls, AdministrationCalls):
 
     @classmethod
     async def _reach(cls, meant: Meant, find: Callable[[], Meant], timeout_s: float = 5.0) -> Self:
-        """As `connect`. `find` blocks and returns the choice of nodes for later links; nodes come and go."""
+        """Connect to the first node of `meant` that responds.
+
+        `find` is called in a thread before each reconnect to list the candidates again, since nodes start and stop.
+        """
 
         async def dial() -> Link:
             return await dial_first(await asyncio.to_thread(find), timeout_s)
@@ -172,19 +178,21 @@ class Client(HistoryCalls, AdministrationCalls):
     def connect_tls(
         cls, operator_dir: Path | str, address: str = "", *, timeout_s: float = 5.0, moves: bool = False
     ) -> Connecting[Self]:
-        """Connect to the node at `address` (HOST:PORT) with an operator's certificate.
+        """Connect over TLS to the node at `address` (HOST:PORT), using an operator's certificate.
 
-        Of several addresses with commas, the first that answers; empty: any node of the cluster. This also applies when
-        the node ends. `moves`: then any node will do, whatever `address` is. `dfs-core join` creates `operator_dir`
-        with an operator's invitation. ConfigError: it is not an operator's folder. PeerUnreachable: nobody answers.
-        NotAdmitted: the node is not in the folder's member list, or does not know this operator.
+        If `address` is a comma-separated list, the first node that responds is used; if it is empty, any node of the
+        cluster. Reconnects choose in the same way, except that with `moves` they may use any node regardless of
+        `address`. `dfs-core join` creates `operator_dir` from an operator's invitation.
+
+        Raises ConfigError if `operator_dir` is not an operator directory, PeerUnreachable if no node responds, and
+        NotAdmitted if the node is not in the directory's member list or does not know this operator.
         """
         return Connecting(cls._connect_tls(operator_dir, address, timeout_s, moves))
 
     @classmethod
     async def _connect_tls(cls, operator_dir: Path | str, address: str, timeout_s: float, moves: bool) -> Self:
         from dfs_core.client.operator_connection import (
-            Operator,  # imported here, since other clients need no cryptography
+            Operator,  # imported late: other clients do not need the cryptography library
         )
 
         operator = await asyncio.to_thread(Operator.load, given_path(operator_dir))
@@ -203,19 +211,20 @@ class Client(HistoryCalls, AdministrationCalls):
         await self.close()
 
     async def close(self) -> None:
-        """Close the link. Calls in progress raise PeerUnreachable; committed changes stay."""
+        """Close the connection. Calls in progress raise PeerUnreachable; committed changes are not undone."""
         self._closed = True
         await self._link.close()
 
     async def share_memory(self) -> None:
-        """Does nothing. Earlier releases exchanged the bytes of large streams through shared memory then."""
+        """Does nothing. In earlier releases, it made large streams use shared memory."""
 
     async def gather(self) -> None:
-        """From now on, the calls of `find`, `store` and `remove` that wait at the same time share a message.
+        """Enable batching: from now on, concurrent calls of `find`, `store` and `remove` share requests.
 
-        For programs with many small calls at once. A store that is cancelled may then still happen.
+        This helps programs that make many small calls concurrently. With batching, a cancelled `store` may still take
+        effect.
         """
-        self._gathered = self._gathered or batch.RequestBatchers(self.find_files, self.store_files, self._remove)
+        self._batchers = self._batchers or batch.RequestBatchers(self.find_files, self.store_files, self._remove)
 
     async def _open_link(self) -> Link:
         async with self._dialling:
@@ -225,12 +234,12 @@ class Client(HistoryCalls, AdministrationCalls):
             return self._link
 
     async def node_version(self) -> str:
-        """The release of the node."""
+        """Return the dfs release that the node runs."""
         link = await self._open_link()
-        return link.hello.version or (await self.status()).version  # release 0.1.0 does not tell local clients
+        return link.hello.version or (await self.status()).version  # release 0.1.0 omits it from the handshake
 
-    async def _lasting(self, use: Callable[[Link], Awaitable[Result]]) -> Result:
-        """Run `use`, and again with a new link if this one is lost, unless this client is closed."""
+    async def _with_reconnect(self, use: Callable[[Link], Awaitable[Result]]) -> Result:
+        """Call `use` with the connection. If that is lost, reconnect and retry, unless the client has been closed."""
 
         async def once() -> Result:
             link = await self._open_link()
@@ -242,10 +251,13 @@ class Client(HistoryCalls, AdministrationCalls):
     async def _call(
         self, request: Message, kind: type[Reply], *, timeout_s: float = CLIENT_REPLY_TIMEOUT_S, protocol: int = 1
     ) -> Reply:
-        """`protocol`: the first version that has this request. Refused: the node is older."""
+        """Send `request` and return its reply, which must be of type `kind`.
+
+        `protocol` is the protocol version that introduced the request. Raises Refused if the node's is older.
+        """
         check_texts(request)
         link = await self._open_link()
-        _check_version(link, protocol)
+        _require_protocol(link, protocol)
         with naming_loss(link):
             reply = await link.call(request, timeout_s=timeout_s)
         assert isinstance(reply, kind)
@@ -254,15 +266,15 @@ class Client(HistoryCalls, AdministrationCalls):
     # -- node and cluster
 
     async def status(self) -> NodeStatus:
-        """The state of the node, and of the cluster as this node sees it."""
+        """Return the state of the node, and of the cluster as this node sees it."""
         return await self._call(GetStatus(), NodeStatus, timeout_s=REQUEST_TIMEOUT_S)
 
     async def peers(self) -> list[PeerStatus]:
-        """All members as this node sees them, including itself."""
+        """Return all members of the cluster as this node sees them, including the node itself."""
         return (await self._call(ListPeers(), PeersListed, timeout_s=REQUEST_TIMEOUT_S)).peers
 
     async def operators(self) -> list[OperatorStatus]:
-        """All operators, with their rights. Nodes of earlier releases list none."""
+        """Return all operators with their permissions. Nodes of earlier releases return an empty list."""
         return (await self._call(ListPeers(), PeersListed, timeout_s=REQUEST_TIMEOUT_S)).operators
 
     async def invite(
@@ -272,10 +284,11 @@ class Client(HistoryCalls, AdministrationCalls):
         addresses: bool = True,
         can: str = "",
     ) -> Invited:
-        """Create an invitation, with which one node can join within `expires_s`. Keep it secret until it was used.
+        """Create an invitation that lets one node join within `expires_s` seconds. Keep it secret until it is used.
 
-        Without `addresses` it is shorter, for a node on the same local network. `can`: what an operator may do: "read",
-        "store" (new versions, without deleting old ones) or "manage" (the default). Refused: a node runs an older dfs.
+        With `addresses=False` the invitation is shorter, but works only on the same local network. For an operator,
+        `can` sets the permissions: "read", "store" (add versions, but not delete old ones) or "manage" (the default).
+        Raises Refused if a node runs a release that is too old for `can`.
         """
         return await self._call(
             Invite(role, expires_s, addresses, can),
@@ -285,41 +298,49 @@ class Client(HistoryCalls, AdministrationCalls):
         )
 
     async def remove_member(self, node: str, force: bool = False) -> None:
-        """Remove a node for ever. `node` is its id or the beginning of it. Refused: this would lose the last copies
-        (use `force`).
+        """Remove a node from the cluster permanently. `node` is its id or a prefix of the id.
+
+        Raises Refused if files would lose their last copies, unless `force` is set.
         """
         await self._call(RemoveMember(node, force), Done)
 
     async def settings(self) -> SettingsListed:
-        """The cluster's settings with their limits and meanings."""
+        """Return the cluster's settings with their allowed ranges and descriptions."""
         return await self._call(GetSettings(), SettingsListed)
 
     async def change_setting(self, name: str, value: int) -> None:
-        """Change a setting of the cluster. InvalidInput: unknown name, or the value is out of range."""
+        """Change a cluster setting. Raises InvalidInput if the name is unknown or the value is out of range."""
         await self._call(ChangeSetting(name, value), Done)
 
     async def collect(self, *, dry_run: bool = False) -> CollectReported:
-        """Delete unreferenced chunks whose grace time has passed. `dry_run`: only report them."""
+        """Run garbage collection: delete unreferenced chunks whose grace period has passed.
+
+        With `dry_run`, only report what would be deleted.
+        """
         return await self._call(CollectNow(dry_run), CollectReported)
 
     async def cancel_transfer(self, transfer: str) -> None:
-        """Cancel a store or retrieve of any client of this node by its id. A cancelled store stores nothing."""
+        """Cancel an upload or download by its id, whichever client of this node started it.
+
+        A cancelled upload stores nothing.
+        """
         await self._call(CancelTransfer(transfer), Done, timeout_s=REQUEST_TIMEOUT_S)
 
     async def watch(
         self, interval_s: float = 1.0, quiet_s: float = 0.0, since: int = 0, *, recorded: bool = False
     ) -> AsyncGenerator[Message, None]:
-        """Iterate events as they happen, with a StatusReported at least every `interval_s` seconds.
+        """Yield events as they happen, and a StatusReported at least every `interval_s` seconds.
 
-        Reports without changes are omitted until `quiet_s` after the last one; nodes of 0.1.0 omit none. A slow reader
-        loses the oldest events and gets their number (EventsDropped). PeerUnreachable: the node is gone.
+        An unchanged status report is suppressed until `quiet_s` seconds after the previous one (nodes of 0.1.0 suppress
+        none). A caller that reads too slowly loses the oldest events and receives EventsDropped with their count.
+        Raises PeerUnreachable if the connection is lost.
 
-        `since`: the number of a version. First come the changes of keys after it, as far as their versions are stored.
-        Refused: the node is too old for this. `recorded`: first come the last events that the node has recorded; older
-        nodes tell none.
+        If `since` is a version number, the key changes after that version are yielded first, as far as their versions
+        are still stored; Refused is raised if the node is too old for this. With `recorded`, the node's most recent
+        recorded events are yielded first; older nodes send none.
         """
         link = await self._open_link()
-        _check_version(link, MISSED if since else 1)
+        _require_protocol(link, MISSED if since else 1)
         with naming_loss(link):
             exchange = await link.open(
                 Watch(interval_s, quiet_s, since=since, recorded=recorded), timeout_s=REQUEST_TIMEOUT_S
@@ -329,14 +350,20 @@ class Client(HistoryCalls, AdministrationCalls):
                     if not isinstance(event, WatchStarted):
                         yield event
             finally:
-                await exchange.reset(Cancelled("the client watches no longer"))
+                await exchange.reset(Cancelled("the client stopped watching"))
 
     async def announce_gateway(self, address: str) -> None:
-        """Let the nodes list a gateway at this address as long as this call runs. PeerUnreachable: the node is gone."""
+        """Register an S3 gateway at `address`, so that the nodes list it until this call is cancelled.
+
+        Raises PeerUnreachable if the connection is lost.
+        """
         await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, gateway=address))
 
     async def announce_folder(self, folder: WatchedFolder) -> None:
-        """Let the node list a folder that is kept synchronised, as `announce_gateway`."""
+        """Register a synced folder, so that the node lists it until this call is cancelled.
+
+        Raises PeerUnreachable if the connection is lost.
+        """
         await self._announce(Watch(WATCH_S_MAX, WATCH_S_MAX, folder=folder))
 
     async def _announce(self, request: Watch) -> None:
@@ -347,9 +374,9 @@ class Client(HistoryCalls, AdministrationCalls):
                 while await exchange.interim() is not None:
                     pass  # an older node sends events
             finally:
-                await exchange.reset(Cancelled("it has ended or changed"))
+                await exchange.reset(Cancelled("the registered service has stopped or changed"))
 
-    # -- storing
+    # -- uploads
 
     async def store(
         self,
@@ -362,15 +389,15 @@ class Client(HistoryCalls, AdministrationCalls):
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
     ) -> FileStored:
-        """Store `data` under `key`. Arguments and errors as for `store_path`."""
+        """Store `data` under `key`. See `store_path` for the other arguments and the errors."""
         if len(data) <= batch.SHORT_BYTES and not min_copies:
             link = await self._open_link()
             if link.hello.protocol_max >= LOCKS:
                 now = time.time_ns() if mtime_ns is None else mtime_ns
-                id_, said = upload.new_store_id(), dict(attributes or {})
-                file = SmallFile(check_key(key), id_, now, mode, data, expects, said)
-                if self._gathered is not None:
-                    return await self._gathered.store(file)
+                id_, attrs = upload.new_store_id(), dict(attributes or {})
+                file = SmallFile(check_key(key), id_, now, mode, data, expects, attrs)
+                if self._batchers is not None:
+                    return await self._batchers.store(file)
                 (stored,) = await self.store_files(file)
                 if isinstance(stored, DfsError):
                     raise stored
@@ -399,10 +426,10 @@ class Client(HistoryCalls, AdministrationCalls):
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
     ) -> FileStored:
-        """Store the blocks of an async iterable. If it raises, nothing is stored.
+        """Store the blocks of an async iterable under `key`. If the iterable raises, nothing is stored.
 
-        `size` -1: unknown. `mode` 0: unknown. `mtime_ns` None: now. `attributes` may change until the stream ends.
-        Other arguments and errors as for `store_path`.
+        `size` is -1 and `mode` is 0 if unknown; `mtime_ns` defaults to the current time. The caller may modify
+        `attributes` until the stream ends. See `store_path` for the other arguments and the errors.
         """
         stored_at = time.time_ns() if mtime_ns is None else mtime_ns
         source = upload.StreamSource(stream, size=size, mtime_ns=stored_at, mode=mode)
@@ -422,15 +449,17 @@ class Client(HistoryCalls, AdministrationCalls):
     ) -> FileStored:
         """Store a regular file under `key`, with its modification time and permissions.
 
-        Returns when the new version is committed and `min_copies` copies are synced to disk (0: the cluster's usual
-        number). `progress` is called with the number of bytes sent. After a cancellation nothing is stored, and chunks
-        that were sent need not be sent again. FileUnusable: the file cannot be read. FileChanged: it was changed
-        meanwhile. NotEnoughCopies, NoMajority: nothing is stored. OutcomeUnknown: the node was lost at the end; storing
-        again is safe.
+        Returns once the new version is committed and `min_copies` copies are flushed to disk (0 means the cluster's
+        write quorum). `progress` is called with the number of bytes sent. A cancelled upload stores nothing, but a
+        retry need not send the same chunks to their holders again.
 
-        `expects` is the number of the version that must be current, or 0 if the key must not exist; VersionChanged: it
-        is not so, and nothing is stored. `attributes` (at most 16 KiB) are encrypted and stored with the version
-        (`KeyEntry.attributes`). Refused: a node runs an older dfs.
+        `expects` makes the upload conditional: it is the number of the version that must be current, or 0 if the key
+        must not exist. `attributes` (at most 16 KiB) are encrypted and stored with the version (`KeyEntry.attributes`).
+
+        Raises FileUnusable if the file cannot be read, FileChanged if it changes during the upload, VersionChanged if
+        `expects` does not hold, NotEnoughCopies or NoMajority if too few nodes are available, and Refused if a node
+        runs a release that is too old for `expects` or `attributes`. In all these cases nothing is stored. Raises
+        OutcomeUnknown if the node was lost at the very end; it is safe to store the file again.
         """
         return await self.store_source(
             await upload.open_file(Path(path)),
@@ -451,7 +480,10 @@ class Client(HistoryCalls, AdministrationCalls):
         expects: int = -1,
         attributes: Mapping[str, str] | None = None,
     ) -> FileStored:
-        """Store an open source (`client.storing.Source`) and close it. As `store_path`."""
+        """Store the data of an open `Source` under `key`, and close the source.
+
+        See `store_path` for the other arguments and the errors.
+        """
         try:
             request = StoreFile(
                 key=check_key(key),
@@ -480,12 +512,14 @@ class Client(HistoryCalls, AdministrationCalls):
         attributes: Mapping[str, str] | None = None,
         content_hash: str = "",
     ) -> FileStored:
-        """Create a version of `key` from the contents of other versions, in this order. No chunk is sent.
+        """Create a version of `key` by concatenating the versions in `parts`. No chunks are transferred.
 
-        `content_hash` is the BLAKE3 of the result in hexadecimal, if it is known; with a wrong one, the file cannot be
-        retrieved. Without it, the node reads several parts once to compute it. `expects` and `attributes` as for
-        `store_path`. NotFound: a part does not exist. Refused: a part was deleted meanwhile, or a node runs an older
-        dfs.
+        `content_hash` is the BLAKE3 hash of the result in hexadecimal, if known. A wrong hash makes the file impossible
+        to retrieve. Without it, the node reads the parts once to compute it, unless there is only one. See `store_path`
+        for `expects` and `attributes`.
+
+        Raises NotFound if a part does not exist, and Refused if a part is deleted during the call or a node runs an
+        older release.
         """
         request = ComposeFile(
             key=check_key(key),
@@ -500,32 +534,34 @@ class Client(HistoryCalls, AdministrationCalls):
         return await upload.derive(await self._open_link(), request, self)
 
     async def store_files(self, files: SmallFile | Sequence[SmallFile]) -> list[FileStored | DfsError]:
-        """Store up to 512 files of at most 8 MiB in all with one log entry. Older nodes take files of at most 4 KiB.
+        """Store up to 512 files, 8 MiB in total, with one log entry. Older nodes accept at most 4 KiB per file.
 
-        Returns the result or the error of each file. NoMajority, NotEnoughCopies: none is stored. OutcomeUnknown: the
-        node was lost; storing again is safe.
+        Returns the result or the error for each file. Raises NoMajority or NotEnoughCopies if too few nodes are
+        available; no file is stored then. Raises OutcomeUnknown if the node was lost; it is safe to store the files
+        again.
         """
-        wanted = several(files, SmallFile)
-        stored = await batch.store_together(wanted, self._open_link)
+        file_list = several(files, SmallFile)
+        stored = await batch.store_together(file_list, self._open_link)
         return [
             from_wire(outcome.code, outcome.text, outcome.facts)
             if outcome.code
-            else _stored(file, outcome, stored.copies)
-            for file, outcome in zip(wanted, stored.outcomes, strict=True)
+            else _to_file_stored(file, outcome, stored.copies)
+            for file, outcome in zip(file_list, stored.outcomes, strict=True)
         ]
 
     async def settle(self, store_id: bytes) -> StoreSettled:
-        """The final outcome of the store with this id. If it was not committed yet, this prevents it for ever."""
+        """Return the final outcome of the upload with this id. If it has not been committed yet, it never will be."""
         return await self._call(SettleStore(store_id), StoreSettled, timeout_s=REQUEST_TIMEOUT_S)
 
-    # -- retrieving
+    # -- downloads
 
     async def retrieve(
         self, name: str, *, version: int = 0, start: int = 0, end: int = -1, at: datetime | None = None
     ) -> bytes:
-        """The content of a file, or its bytes from `start` to `end` (exclusive). `name`: a key, or "b3:" and a hash.
+        """Return the content of a file, or its bytes from `start` to `end` (exclusive).
 
-        `at`: the version that was current at that moment (`version_at`).
+        `name` is a key, or "b3:" followed by a content hash. `at` selects the version that was current at that time
+        (see `version_at`).
         """
         async with self.retrieve_stream(name, version=version, start=start, end=end, at=at) as retrieval:
             return b"".join([block async for block in retrieval])
@@ -534,11 +570,11 @@ class Client(HistoryCalls, AdministrationCalls):
     async def retrieve_stream(
         self, name: str, *, version: int = 0, start: int = 0, end: int = -1, at: datetime | None = None
     ) -> AsyncIterator[Retrieval]:
-        """Retrieve a file in blocks: `async with client.retrieve_stream(name) as file:`, then `async for block in
+        """Open a file for streaming: `async with client.retrieve_stream(name) as file:`, then `async for block in
         file`.
 
-        `file.entry` is the version and `file.stale` says that no leader confirmed it. The iteration ends normally only
-        if the complete file was right (`Retrieval`).
+        `file.entry` describes the version, and `file.stale` is true if no leader confirmed that it is current. The
+        iteration ends normally only if all data arrived intact (see `Retrieval`).
         """
         version = await self._version(name, version, at)
         request = download.request_for(name, version=version, start=start, end=end)
@@ -563,15 +599,17 @@ class Client(HistoryCalls, AdministrationCalls):
         at: datetime | None = None,
         replaces: os.stat_result | None = None,
     ) -> Retrieved:
-        """Retrieve a file (a key, or "b3:" and a hash) to `path`, which is replaced atomically at the end.
+        """Download a file to `path`, which is replaced atomically at the end. `name` is a key, or "b3:" and a hash.
 
-        An interrupted retrieve of a complete file is continued. Data is written into a device or fifo. `progress` is
-        called with the number of bytes received. `if_exists` also applies to a file that is created meanwhile:
-        FileThere. KeyNotFound, VersionNotFound. IntegrityError: the data is not what was stored, and nothing is
-        written. FileUnusable: no permission, no space, or `path` is a folder. Without `follow`, a link at `path` is
-        replaced instead of the file that it leads to. With `replaces`, only the file with these attributes is replaced;
-        FileThere: it was changed meanwhile. Callers that retrieve many files share `afterwards`. `at`: as for
-        `retrieve`.
+        An interrupted download of a whole file is resumed. If `path` is a device or fifo, the data is written into it.
+        `progress` is called with the number of bytes received. `if_exists` also applies to a file that appears during
+        the download. With `follow=False`, a symlink at `path` is itself replaced, instead of the file that it points
+        to. If `replaces` is given, an existing file is replaced only if it still matches that stat result. Callers that
+        download many files should share one `afterwards`. See `retrieve` for `at`.
+
+        Raises KeyNotFound or VersionNotFound if the file does not exist, and FileThere if `if_exists` or `replaces`
+        forbids replacing the file at `path`. Raises IntegrityError if the data does not match the stored hash; nothing
+        is written then. Raises FileUnusable if permission is denied, the disk is full, or `path` is a directory.
         """
         version = await self._version(name, version, at)
         link = await self._open_link()
@@ -579,7 +617,7 @@ class Client(HistoryCalls, AdministrationCalls):
         with naming_loss(link):
             place = Place(Path(path), if_exists, replaces)
             return await download.retrieve_to(
-                link, request, place, progress, lasting=self._lasting, follow=follow, afterwards=afterwards
+                link, request, place, progress, lasting=self._with_reconnect, follow=follow, afterwards=afterwards
             )
 
     async def retrieve_into(
@@ -593,24 +631,26 @@ class Client(HistoryCalls, AdministrationCalls):
         progress: Progress | None = None,
         at: datetime | None = None,
     ) -> Retrieved:
-        """Pass a file to `write` in order, in a thread. IntegrityError is raised only after all data was written.
+        """Download a file and pass its data in order to `write`, which is called in a thread.
 
-        If the link to the node is lost, this dials for up to 15 s and continues with the next byte of the same version.
-        `at`: as for `retrieve`.
+        If the connection is lost, this tries to reconnect for up to 15 s and resumes at the next byte of the same
+        version. If the data is corrupt, IntegrityError is raised only after all of it has been written. See `retrieve`
+        for `at`.
         """
         version = await self._version(name, version, at)
         request = download.request_for(name, version=version, start=start, end=end)
-        return await self._lasting(download.Delivery(request, write, progress).run)
+        return await self._with_reconnect(download.Delivery(request, write, progress).run)
 
     async def find(self, key: str, *, small: bool = False) -> tuple[KeyEntry, bytes]:
-        """The current version of a key, and its content if it is short: up to 4 KiB, with `small` mostly up to 128 KiB.
+        """Return the current version of a key, with its content if the file is small and b"" otherwise.
 
-        KeyNotFound. IntegrityError: the content is not what was stored.
+        The content is included up to 4 KiB; with `small`, usually up to 128 KiB. Raises KeyNotFound if the key does not
+        exist, and IntegrityError if the content does not match the stored hash.
         """
         if (await self._open_link()).hello.protocol_max < FINDS:
             return (await self.stat(key, holders=False)).entry, b""
-        if self._gathered is not None:
-            return await (self._gathered.reads if small else self._gathered.finds).ask(check_key(key))
+        if self._batchers is not None:
+            return await (self._batchers.reads if small else self._batchers.finds).ask(check_key(key))
         (found,) = await self.find_files(key, small=small)
         if isinstance(found, DfsError):
             raise found
@@ -619,23 +659,27 @@ class Client(HistoryCalls, AdministrationCalls):
     async def find_files(
         self, keys: str | Sequence[str], *, small: bool = False
     ) -> list[tuple[KeyEntry, bytes] | DfsError]:
-        """As `find`, for up to 64 keys: the result or the error of each. Refused: the node is too old."""
+        """Look up as many as 64 keys with one request, like `find`, and return the result or the error for each.
+
+        Raises Refused if the node is too old.
+        """
         reply = await self._call(FindFiles(several(keys, str), small * batch.READ_BYTES), FilesFound, protocol=FINDS)
         return [*map(batch.checked, reply.files)]
 
     async def retrieve_files(
         self, entries: KeyEntry | Sequence[KeyEntry], *, views: bool = False
     ) -> list[SmallContent]:
-        """The contents of up to 512 listed files of at most 8 MiB in all, from older nodes of at most 4 KiB each.
+        """Return the contents of up to 512 files, 8 MiB in total. Older nodes send at most 4 KiB per file.
 
-        Retrieve those that are not `known` one by one. `views`: contents may be `memoryview`s of what arrived.
+        If a result's `known` is false, retrieve that file individually. With `views`, contents may be `memoryview`s of
+        the receive buffer instead of copies.
         """
         link = await self._open_link()
         with naming_loss(link):
             return await batch.retrieve_together(link, several(entries, KeyEntry), views=views)
 
     async def grouped_bytes_max(self) -> int:
-        """The size up to which the node takes and sends files together with others."""
+        """Return the size in bytes of the largest file that the node accepts and sends as part of a batch."""
         return GROUP_BYTES_MAX if batch.may_follow(await self._open_link()) else INLINE_BYTES_MAX
 
     # -- keys
@@ -652,12 +696,14 @@ class Client(HistoryCalls, AdministrationCalls):
         at: datetime | None = None,
         patient: bool = False,
     ) -> KeyPage:
-        """Up to `limit` current keys that start with `prefix` and follow `after`, in the order of their UTF-8 bytes.
+        """Return up to `limit` current keys that start with `prefix` and sort after `after`, in UTF-8 byte order.
 
-        `removed`: removed keys instead. `copies`: count their copies. `folders`: include the entries of folders, which
-        are no files. `hashes`: include hashes and attributes, unless the node is too old. `at`: the versions that were
-        current at that moment (`version_at`), as far as they are kept (`kept_since`). Refused: the node is too old.
-        `patient`: wait some seconds for a leader before the page is marked as stale.
+        `removed` lists removed keys instead. `copies` counts the copies of each file. `folders` includes folder
+        entries, which represent directories rather than files. `hashes` includes hashes and attributes, unless the node
+        is too old. `patient` waits a few seconds for a leader before returning a page that is marked as stale.
+
+        `at` lists the versions that were current at that time (see `version_at`), as far as they are still retained
+        (see `kept_since`). Raises Refused if the node is too old for `at`.
         """
         request = ListKeys(prefix, after, limit, copies, removed, hashes, at_ms=wall_ms(at), patient=patient)
         page = await self._call(request, KeyPage, protocol=PAST if at else 1)
@@ -666,7 +712,7 @@ class Client(HistoryCalls, AdministrationCalls):
     async def keys(
         self, prefix: str = "", copies: bool = False, *, at: datetime | None = None
     ) -> AsyncIterator[KeyEntry]:
-        """All current keys that start with `prefix`. `at`: as for `page_keys`."""
+        """Yield the entries of all current keys that start with `prefix`. See `page_keys` for `copies` and `at`."""
         page = await self.page_keys(prefix, copies=copies, at=at)
         while True:
             for entry in page.entries:
@@ -678,7 +724,7 @@ class Client(HistoryCalls, AdministrationCalls):
     async def page_names(
         self, prefix: str = "", after: str = "", limit: int = LIST_PAGE_MAX, *, at: datetime | None = None
     ) -> NamePage:
-        """As `page_keys`, but only the keys, which is several times as fast."""
+        """Return a page of key names without their metadata. This is several times faster than `page_keys`."""
         request = ListKeys(prefix, after, limit, names=True, at_ms=wall_ms(at))
         page = await self._call(request, KeyPage, protocol=PAST if at else 1)
         names = [entry.key for entry in page.entries] or (page.names.split("\0") if page.names else [])
@@ -698,22 +744,24 @@ class Client(HistoryCalls, AdministrationCalls):
         at: datetime | None = None,
         above: bool = False,
     ) -> LevelPage:
-        """One level of the keys below `prefix`: the keys without another delimiter in `entries`, and the others'
-        folders.
+        """List the keys under `prefix` with a delimiter, like one level of a directory tree.
 
-        At most `limit` of both, after `after`, which may be a folder that was returned. A folder costs the same however
-        many keys are in it. `above`: with the entries of the folders around the last one, if more follow. The other
-        arguments are as in `page_keys`.
+        Keys with no further `delimiter` after the prefix are returned in `entries`; the others are rolled up into
+        folders. A page has at most `limit` keys and folders in total, and starts after `after`, which may be a folder
+        from the previous page. The cost of a folder does not depend on how many keys it contains.
+
+        With `above`, a page that is not the last also includes the folder entries of its last item's parent folders.
+        See `page_keys` for the other arguments.
         """
         request = ListLevel(prefix, delimiter, after, limit, removed, hashes, wall_ms(at), above)
         page = await self._call(request, LevelPage, protocol=PAST if at else 2)
         return page if folders else _files_only(page)
 
     async def folder_totals(self, folder: str = "", *, at: datetime | None = None) -> FoldersSummed:
-        """The number and size of files in each folder directly below `folder`, including all that is further down.
+        """Return the number and total size of the files in each direct subfolder of `folder`, counted recursively.
 
-        The files of `folder` itself are counted under its own name. A million keys take the node about two seconds.
-        `at`: as for `page_keys`. Refused: the node is too old.
+        Files directly in `folder` are counted under its own name. The node needs about two seconds per million keys.
+        See `page_keys` for `at`. Raises Refused if the node is too old.
         """
         name = f"{folder.rstrip('/')}/" if folder.strip("/") else ""
         found: dict[str, FolderTotal] = {}
@@ -730,9 +778,10 @@ class Client(HistoryCalls, AdministrationCalls):
                 return messages.FoldersSummed([*found.values()], "", stale)
 
     async def stat(self, key: str, version: int = 0, chunk_list: bool = False, holders: bool = True) -> KeyDetail:
-        """All details of a key, with the current holders of its chunks. KeyNotFound, VersionNotFound.
+        """Return all details of a key, including the nodes that currently hold its chunks.
 
-        Without `holders`, only `entry` is filled, and no other node is asked.
+        With `holders=False`, only `entry` is filled in and no other node is contacted. Raises KeyNotFound or
+        VersionNotFound if the key or version does not exist.
         """
         request = StatKey(key, version, chunk_list, holders)
         return await self._call(request, KeyDetail)
@@ -740,39 +789,43 @@ class Client(HistoryCalls, AdministrationCalls):
     async def page_found(
         self, text: str, after: str = "", limit: int = 1000, folders: bool = False, *, at: datetime | None = None
     ) -> KeyPage:
-        """Up to `limit` current keys that contain `text` and follow `after`. Case is ignored for ASCII letters.
+        """Return up to `limit` current keys that contain `text` and sort after `after`, ignoring ASCII case.
 
-        `folders`, `at`: as in `page_keys`.
+        See `page_keys` for `folders` and `at`.
         """
         request = FindKeys(text, after, limit, wall_ms(at))
         page = await self._call(request, KeyPage, protocol=PAST if at else 1)
         return page if folders else _files_only(page)
 
     async def remove(self, keys: str | Iterable[str], prefix: bool = False, purge: bool = False) -> KeysRemoved:
-        """Remove one key or several. Their history stays, so `restore` can undo it.
+        """Remove one or more keys. Their history is kept, so `restore` can undo the removal.
 
-        With `prefix`, each key means a folder with everything in it. With `purge`, the history is deleted, too, also of
-        keys that were removed before. This cannot be undone.
+        With `prefix`, each key names a folder, which is removed with everything in it. With `purge`, the history is
+        deleted too, including the history of keys that were removed earlier. A purge cannot be undone.
         """
-        gathered = None if prefix or purge else self._gathered
-        if gathered is not None and isinstance(keys, str) and len(spellings(check_key(keys))) == 1:
-            there = await gathered.removals.ask(keys)
-            return KeysRemoved([keys] if there else [], [] if there else [keys])
+        batchers = None if prefix or purge else self._batchers
+        if batchers is not None and isinstance(keys, str) and len(spellings(check_key(keys))) == 1:
+            existed = await batchers.removals.ask(keys)
+            return KeysRemoved([keys] if existed else [], [] if existed else [keys])
         return await self._call(RemoveKeys(several(keys, str), prefix, purge), KeysRemoved)
 
     async def _remove(self, keys: Sequence[str]) -> Sequence[bool]:
-        """Whether each of them was there."""
+        """Remove `keys` with one request, and return for each whether it existed."""
         missing = set((await self._call(RemoveKeys(list(keys)), KeysRemoved)).missing)
         return [key not in missing for key in keys]
 
     async def copy(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
-        """Create a version of `target` with the content of `source`. No chunk is sent. `expects`: as for `store_path`,
-        of `target`.
+        """Create a version of `target` with the content of `source`. No chunks are transferred.
+
+        `expects` applies to `target`; see `store_path`.
         """
         return await self._copy(CopyKey(source, check_key(target), False, version, upload.new_store_id(), expects))
 
     async def move(self, source: str, target: str, version: int = 0, *, expects: int = -1) -> FileStored:
-        """As `copy`, and remove `source` in the same step. Refused: `version` is no longer the current one."""
+        """Copy `source` to `target` like `copy`, and remove `source` in the same atomic step.
+
+        Raises Refused if `version` is no longer the current version of `source`.
+        """
         return await self._copy(CopyKey(source, check_key(target), True, version, upload.new_store_id(), expects))
 
     async def _copy(self, request: CopyKey) -> FileStored:
@@ -780,13 +833,13 @@ class Client(HistoryCalls, AdministrationCalls):
         return await upload.derive(await self._open_link(), request, self)
 
 
-def _check_version(link: Link, protocol: int) -> None:
+def _require_protocol(link: Link, protocol: int) -> None:
     if link.hello.protocol_max < protocol:
-        raise Refused("version", "this node runs an older dfs, which cannot do this: upgrade it and start it again")
+        raise Refused("version", "this node runs an older dfs, which does not support this: upgrade and restart it")
 
 
-def _stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStored:
-    size, in_log = len(file.content), not outcome.chunks
+def _to_file_stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStored:
+    size, inline = len(file.content), not outcome.chunks
     return FileStored(
         key=file.key,
         version=outcome.version,
@@ -794,8 +847,8 @@ def _stored(file: SmallFile, outcome: SmallFileOutcome, copies: int) -> FileStor
         hash=outcome.hash,
         chunks=outcome.chunks,
         new_chunks=outcome.new_chunks,
-        sent_bytes=size if in_log else outcome.sent_bytes,
-        copies=copies if in_log else outcome.copies,
+        sent_bytes=size if inline else outcome.sent_bytes,
+        copies=copies if inline else outcome.copies,
     )
 
 

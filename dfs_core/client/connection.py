@@ -1,4 +1,8 @@
-"""The base of `Client`, the result of `Client.connect`, and errors and retries after a lost link."""
+"""Connection handling for `Client`: connecting to the first node that responds, and retrying after a lost connection.
+
+Errors must distinguish the client's own connection from the connections between nodes, because only the loss of its own
+is worth a reconnect. Errors about the client's connection therefore carry THE_NODE as their node name.
+"""
 
 from __future__ import annotations
 
@@ -23,27 +27,28 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 
-LOCKS = 6  # the first version of the protocol with locks of versions
-LIMITS = 5  # the first version of the protocol in which nodes limit the rights of operators and access keys
-ALERTS = 6  # … in which they tell people of problems
-MISSED = 6  # … in which they list the changes since a version
-FINDS = 8  # … in which they find several keys at once
-SPACE = 9  # … in which they make room on request
-COPIES = 10  # … in which folders have numbers of copies
+# The protocol version that introduced each feature.
+LOCKS = 6  # object locks on versions
+LIMITS = 5  # restricted permissions for operators and access keys
+ALERTS = 6  # alerts
+MISSED = 6  # listing the changes since a given version
+FINDS = 8  # looking up several keys with one request
+SPACE = 9  # reclaiming space on request
+COPIES = 10  # a number of copies per folder
 
 
-class Closing(Protocol):
-    """Something to close."""
+class Closable(Protocol):
+    """An object with an async `close` method."""
 
     async def close(self) -> None: ...
 
 
-Made = TypeVar("Made", bound=Closing)
+ClientT = TypeVar("ClientT", bound=Closable)
 Reply = TypeVar("Reply", bound=Message)
 
 
 class Calls(ABC):
-    """The base for groups of the client's calls. `Client` implements these methods."""
+    """The base class of the mixins that make up `Client`. `Client` implements the abstract methods."""
 
     @abstractmethod
     async def _call(
@@ -54,17 +59,17 @@ class Calls(ABC):
     async def _open_link(self) -> Link: ...
 
 
-class Connecting(Coroutine[Any, Any, Made]):
-    """The result of `Client.connect`: `await` it to get the client, or use it in `async with`, which also closes the
+class Connecting(Coroutine[Any, Any, ClientT]):
+    """The result of `Client.connect`. Await it to get the client, or use it in `async with`, which also closes the
     client.
 
-    It is a coroutine, so it can also be passed to tasks, `asyncio.run` and `gather`.
+    It is a coroutine, so it can also be passed to `asyncio.create_task`, `asyncio.run` and `asyncio.gather`.
     """
 
-    def __init__(self, coroutine: Coroutine[Any, Any, Made]) -> None:
+    def __init__(self, coroutine: Coroutine[Any, Any, ClientT]) -> None:
         self._coroutine = coroutine
 
-    def __await__(self) -> Generator[Any, Any, Made]:
+    def __await__(self) -> Generator[Any, Any, ClientT]:
         return self._coroutine.__await__()
 
     def send(self, value: Any) -> Any:
@@ -76,21 +81,24 @@ class Connecting(Coroutine[Any, Any, Made]):
     def close(self) -> None:
         self._coroutine.close()
 
-    async def __aenter__(self) -> Made:
-        self._made = await self._coroutine
-        return self._made
+    async def __aenter__(self) -> ClientT:
+        self._client = await self._coroutine
+        return self._client
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        await self._made.close()
+        await self._client.close()
 
 
 Dial = Callable[[], Coroutine[Any, Any, "Link | None"]]
 
 
 async def first_link(dials: Iterable[Dial]) -> Link | None:
-    """The link to the first node that answers. Each has DIAL_ALONE_S before the next one is dialled as well."""
+    """Return a connection to the first node that responds, or None if none does.
+
+    Each attempt gets a head start of DIAL_ALONE_S before the next one starts concurrently.
+    """
     waiting = deque(dials)
     dialling: set[asyncio.Task[Link | None]] = set()
     try:
@@ -114,11 +122,15 @@ async def first_link(dials: Iterable[Dial]) -> Link | None:
 
 
 async def dial_first(meant: Meant, timeout_s: float) -> Link:
-    """A link to the first of these nodes that answers. NodeNotRunning; PeerUnreachable: one hangs."""
-    from dfs_core.transport.link import connect_local  # imported here, since the value types need no sockets
+    """Connect to the first of these local nodes that responds on its control socket.
+
+    If none does, raises PeerUnreachable if one of them hangs, and otherwise NodeNotRunning.
+    """
+    # Imported late: programs that use only the value types need no sockets
+    from dfs_core.transport.link import connect_local
 
     hanging: list[PeerUnreachable] = []
-    # If there is no other node, it costs nothing to wait for this one, and its transfers go on when it does.
+    # With no other node to fail over to, wait longer for a stalled node: its transfers resume when it recovers.
     silent_s = NODE_SILENT_S if len(meant.sockets) > 1 else CLIENT_REPLY_TIMEOUT_S
 
     async def dial(socket: Path) -> Link | None:
@@ -139,33 +151,40 @@ async def dial_first(meant: Meant, timeout_s: float) -> Link:
     raise NodeNotRunning(where, meant.advice) if meant.advice else NodeNotRunning(where)
 
 
-THE_NODE = "the node"  # its name in errors, instead of the long path of a control socket
-DIAL_AGAIN_AFTER_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)  # enough for a restart of the node
-LONG_S = 300.0  # after so long a try, they are counted anew; one without progress ends earlier
+THE_NODE = "the node"  # names the client's node in errors, instead of the long path of its control socket
+# Delays before each retry; in total long enough for the node to restart
+DIAL_AGAIN_AFTER_S = (0.0, 0.5, 1.0, 2.0, 4.0, 8.0)
+LONG_S = 300.0  # an attempt that lasted this long resets the retry count; one that makes no progress times out earlier
 Result = TypeVar("Result")
 
 
 @cache
-def _texts_of(kind: type[Message]) -> tuple[str, ...]:
+def _str_fields(kind: type[Message]) -> tuple[str, ...]:
     return tuple(name for name, wanted in get_type_hints(kind).items() if wanted is str)
 
 
 def check_texts(request: Message) -> None:
-    """TypeError: a text in the request is none, such as a Path for a key. The node could not read the message."""
-    for name in _texts_of(type(request)):
+    """Raise TypeError if a `str` field of the request has another type, such as a Path given as a key.
+
+    The node would be unable to decode such a request.
+    """
+    for name in _str_fields(type(request)):
         value = getattr(request, name)
         if not isinstance(value, str):
-            raise TypeError(f"{name!r} is a str, not {value!r}")
+            raise TypeError(f"{name!r} must be a str, not {value!r}")
 
 
 def is_ours(error: PeerError, link: Link) -> bool:
-    """Whether the error is about this link, and not about a link of the node to another one."""
+    """Return whether the error concerns the client's connection `link`, and not a connection between two nodes."""
     return error.node == link.name
 
 
 @contextlib.contextmanager
 def naming_loss(link: Link) -> Iterator[None]:
-    """Errors because `link` is lost or silent name "the node". Errors from the node pass unchanged."""
+    """Set the node name to THE_NODE in errors raised because `link` was lost or timed out.
+
+    Errors that the node reports about other nodes pass through unchanged.
+    """
     try:
         yield
     except (PeerUnreachable, PeerTimeout) as error:
@@ -177,7 +196,7 @@ def naming_loss(link: Link) -> Iterator[None]:
 
 @contextlib.contextmanager
 def naming_dial() -> Iterator[None]:
-    """Errors from dialling again name "the node"."""
+    """Set the node name to THE_NODE in a PeerUnreachable raised while reconnecting. NotAdmitted passes unchanged."""
     try:
         yield
     except NotAdmitted:
@@ -187,14 +206,14 @@ def naming_dial() -> Iterator[None]:
 
 
 def concerns_all(error: DfsError) -> bool:
-    """Whether the node itself is unreachable, so that other requests would fail, too."""
+    """Return whether the error means that the client's node is unreachable, so that other requests would fail too."""
     return isinstance(error, NodeNotRunning) or (isinstance(error, PeerError) and error.node == THE_NODE)
 
 
 async def lasting(work: Callable[[], Awaitable[Result]], until: Callable[[], bool] = lambda: False) -> Result:
-    """Run `work`, and repeat it a few times if the link to the node is lost. The client dials again by itself.
+    """Run `work`, and retry it a few times if the connection to the node is lost. `work` must reconnect by itself.
 
-    `until`: whether to stop repeating.
+    Retries stop early if `until()` returns true.
     """
     pauses = iter(DIAL_AGAIN_AFTER_S)
     while True:
@@ -202,7 +221,7 @@ async def lasting(work: Callable[[], Awaitable[Result]], until: Callable[[], boo
         try:
             return await work()
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
-            if time.monotonic() - began > LONG_S:  # a long transfer may lose its link many times
+            if time.monotonic() - began > LONG_S:  # a long transfer may lose its connection many times
                 pauses = iter(DIAL_AGAIN_AFTER_S)
             pause_s = next(pauses, None)
             if pause_s is None or not concerns_all(error) or until():

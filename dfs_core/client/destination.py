@@ -1,4 +1,4 @@
-"""Where a retrieved file goes, and what happens to a file that is there."""
+"""The destination of a download, and the policy for a file that already exists there."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 class IfExists(StrEnum):
-    """What to do if the target exists, or is created during the transfer.
+    """The policy for a download whose target already exists or appears during the transfer.
 
-    NUMBER: use name-2.ext or the next free name. SKIP: keep the existing file without an error. FAIL: keep it and raise
-    FileThere, unless it has the content of the requested version.
+    REPLACE overwrites it. NUMBER uses name-2.ext or the next free name. SKIP keeps the existing file without an error.
+    FAIL keeps it and raises FileThere, unless it already has the content of the requested version.
     """
 
     REPLACE = "replace"
@@ -24,8 +24,8 @@ class IfExists(StrEnum):
 
 
 class Place(NamedTuple):
-    """The requested target."""
+    """The destination of a download: a local path, and the policy if a file exists there."""
 
     path: Path
     if_exists: IfExists = IfExists.REPLACE
-    replaces: os.stat_result | None = None  # REPLACE only this file: FileThere if it was changed
+    replaces: os.stat_result | None = None  # with REPLACE: raise FileThere unless the file still matches this

@@ -1,11 +1,11 @@
-"""Retrieving one file or symbolic link: as a checked stream, or written to its target.
+"""Download one file or symlink, either as a verified stream or to a local path.
 
-The node has compared every chunk with its address. The client also compares the BLAKE3 hash of the complete file with
-the one from when it was stored. A byte range has no hash, so only its length is checked.
+The node verifies every chunk against its address. The client also verifies the BLAKE3 hash of the whole file against
+the hash recorded at upload. A byte range has no hash, so only its length is checked.
 
-Links that were stored as links are created as links. None may lead out of the target folder, also not through other
-links there, because programs would later write through it to another place. Such a link is refused; `cat` shows its
-target.
+Symlinks that were stored as symlinks are recreated. None may point outside the target directory, not even by way of
+other symlinks in it, because programs could later write through it to some other location. Such a symlink is refused;
+`cat` shows its target.
 """
 
 from __future__ import annotations
@@ -56,12 +56,12 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 
-TEXT_BYTES_MAX = 4095  # the maximum length of a path
-_FOLLOWED_MAX = 40  # links in one path, as in the kernel
+TEXT_BYTES_MAX = 4095  # the longest symlink target, which is the maximum length of a path
+_SYMLINK_DEPTH_MAX = 40  # symlinks followed in one path; the kernel has the same limit
 
 
 class MadeLink(NamedTuple):
-    """A link at `path`. `there`: it existed before."""
+    """The result of creating a symlink at `path`. `existed` is true if an existing file or symlink was kept instead."""
 
     path: Path
     there: bool = False
@@ -69,11 +69,11 @@ class MadeLink(NamedTuple):
 
 
 def leads_out(root: str, path: str, text: str, planned: Mapping[str, str]) -> bool:
-    """Whether a link at `path` with the target `text` would lead out of `root`, given that the `planned` links are
-    created.
+    """Return whether a symlink at `path` with the target `text` would point outside the directory `root`.
 
-    `root` is a real path, and no link is between it and `path`. Also true if the target contains `..` after something
-    that does not exist, since nobody knows where that will lead.
+    `planned` maps the paths of symlinks that are about to be created to their targets; they are treated as existing.
+    `root` must be a real path, with no symlink between it and `path`. Also returns True if the target has `..` after a
+    component that does not exist, since it is unknown where that will lead later.
     """
     at, followed = os.path.dirname(path), 0
     parts = _parts(text)
@@ -85,24 +85,24 @@ def leads_out(root: str, path: str, text: str, planned: Mapping[str, str]) -> bo
             at = os.path.dirname(at)
             continue
         at_part = os.path.join(at, part)
-        link = planned.get(at_part) or _text_of(at_part)
+        link = planned.get(at_part) or _read_symlink(at_part)
         if not link:
             at = at_part
             continue
         followed += 1
-        if followed > _FOLLOWED_MAX:
-            return ".." in parts  # a circle leads nowhere, but some programs shorten paths with ".." first
+        if followed > _SYMLINK_DEPTH_MAX:
+            return ".." in parts  # a loop leads nowhere, but some programs resolve ".." lexically first
         parts += _parts(link)
     return False
 
 
 def _parts(text: str) -> list[str]:
-    """The parts of a path, the last one first; "/" means the root."""
+    """Split a path into its components, in reverse order. The component "/" stands for the root."""
     steps = [part for part in reversed(text.split("/")) if part not in ("", ".")]
     return [*steps, "/"] if text.startswith("/") else steps
 
 
-def _text_of(path: str) -> str:
+def _read_symlink(path: str) -> str:
     with contextlib.suppress(OSError):
         return os.readlink(path)
     return ""
@@ -111,32 +111,35 @@ def _text_of(path: str) -> str:
 def make_link(
     place: Place, text: str, *, mtime_ns: int, planned: Mapping[str, str] | None = None, root: str = ""
 ) -> MadeLink:
-    """Create a link to `text` that stays inside `root`, by default the folder of the link.
+    """Create a symlink with the target `text`, which must stay inside `root` (by default the symlink's directory).
 
-    FileUnusable: it would lead out, or the file system has no links. FileThere: the name is taken.
+    Raises FileUnusable if it would point outside `root` or the file system does not support symlinks, and FileThere if
+    the name is taken.
     """
     folder = os.path.realpath(place.path.parent)
     root = root or folder
     path = Path(folder, place.path.name)
-    if text and _text_of(str(path)) == text:
+    if text and _read_symlink(str(path)) == text:
         return MadeLink(place.path, there=True)
     if not text or "\0" in text or leads_out(root, str(path), text, planned or {}):
-        raise _refused(place.path, text, root)
+        raise _escape_error(place.path, text, root)
     try:
-        made = _put(Place(path, place.if_exists), text)
+        made = _create_symlink(Place(path, place.if_exists), text)
         with where_supported():
             os.utime(made.path, ns=(mtime_ns, mtime_ns), follow_symlinks=False)
     except OSError as error:
-        raise FileUnusable(str(place.path), f"cannot create a link to {text!r}: {error.strerror or error}") from error
+        raise FileUnusable(
+            str(place.path), f"cannot create a symlink to {text!r}: {error.strerror or error}"
+        ) from error
     return made._replace(path=place.path.with_name(made.path.name))
 
 
-def _refused(path: Path, text: str, root: str) -> FileUnusable:
-    return FileUnusable(str(path), f"is a link to {text!r}, which leads out of {root}; it was not created")
+def _escape_error(path: Path, text: str, root: str) -> FileUnusable:
+    return FileUnusable(str(path), f"is a symlink to {text!r}, which leads out of {root}; it was not created")
 
 
 class PlannedLink(NamedTuple):
-    """A link to be created."""
+    """A symlink to be created at `path` with the target `text`."""
 
     path: Path
     text: str
@@ -144,37 +147,40 @@ class PlannedLink(NamedTuple):
 
 
 def make_links(folder: Path, links: Sequence[PlannedLink], if_exists: IfExists) -> list[MadeLink | FileUnusable]:
-    """Create links below `folder`; none leads out of it. Returns the result for each."""
+    """Create symlinks under `folder`, refusing any that would point outside it. Return the result or error of each."""
     root = os.path.realpath(folder)
     places = [Path(root, link.path.relative_to(folder)) for link in links]
     planned = {str(place): link.text for place, link in zip(places, links, strict=True)}
-    found: list[MadeLink | FileUnusable] = []
+    results: list[MadeLink | FileUnusable] = []
     for link in links:
         try:
             place = Place(link.path, if_exists)
-            found.append(make_link(place, link.text, mtime_ns=link.mtime_ns, planned=planned, root=root))
+            results.append(make_link(place, link.text, mtime_ns=link.mtime_ns, planned=planned, root=root))
         except FileUnusable as error:
-            found.append(error)
-    while _take_back(root, places, links, found):  # deleting one link may change where another one leads
+            results.append(error)
+    while _delete_escaping(root, places, links, results):  # deleting one symlink may change where another one points
         pass
-    return found
+    return results
 
 
-def _take_back(
-    root: str, places: Sequence[Path], links: Sequence[PlannedLink], found: list[MadeLink | FileUnusable]
+def _delete_escaping(
+    root: str, places: Sequence[Path], links: Sequence[PlannedLink], results: list[MadeLink | FileUnusable]
 ) -> bool:
-    """Check the new links again now that all exist. True: one led out and was deleted."""
-    before = list(found)
+    """Recheck the new symlinks now that all exist, and delete those that point outside `root`.
+
+    Returns whether any was deleted.
+    """
+    before = list(results)
     for index, (place, link, made) in enumerate(zip(places, links, before, strict=True)):
         if isinstance(made, MadeLink) and not made.there:
             path = place.with_name(made.path.name)
             if leads_out(root, str(path), link.text, {}):
                 path.unlink(missing_ok=True)
-                found[index] = _refused(link.path, link.text, root)
-    return found != before
+                results[index] = _escape_error(link.path, link.text, root)
+    return results != before
 
 
-def _put(place: Place, text: str) -> MadeLink:
+def _create_symlink(place: Place, text: str) -> MadeLink:
     if place.if_exists is IfExists.REPLACE:
         replaced = os.path.lexists(place.path)
         new = place.path.with_name(own_partial_name(place.path.name))
@@ -193,7 +199,7 @@ def _put(place: Place, text: str) -> MadeLink:
             return MadeLink(name, there=True)
         if place.if_exists is IfExists.FAIL:
             break
-    raise FileThere(str(place.path), "it is not the stored link")
+    raise FileThere(str(place.path), "it differs from the stored symlink")
 
 
 _HASH_PREFIX = "b3:"
@@ -201,17 +207,18 @@ _HASH_DIGITS = 64
 
 
 class Retrieved(NamedTuple):
-    """A file that was retrieved to `path`. `stale`: no leader confirmed that this is the current version.
+    """The result of downloading a file to `path`.
 
-    `skipped`: a file existed, and nothing was transferred. `replaced`: an existing file was replaced. `differs`: the
-    existing file has the content, but another time or other permissions. `renamed`: the file system does not support
-    its name, and `path` has the other one.
+    `stale` is true if no leader confirmed that this is the current version. `skipped` means that a file already existed
+    and nothing was transferred; `replaced` that an existing file was replaced. `differs` means that the existing file
+    has the right content but a different mtime or permissions. `renamed` means that the file system does not support
+    the original name, so `path` has a substitute.
     """
 
     entry: KeyEntry
     path: Path
-    length: int  # bytes of the file or range
-    resumed: int  # bytes from an earlier run
+    length: int  # size of the file or range in bytes
+    resumed: int  # bytes reused from an interrupted download
     stale: bool
     skipped: bool = False
     replaced: bool = False
@@ -220,38 +227,38 @@ class Retrieved(NamedTuple):
 
 
 def request_for(name: str, *, version: int = 0, start: int = 0, end: int = -1) -> RetrieveFile:
-    """The request for `name`: a key, or "b3:" and the BLAKE3 hash of a file in 64 hexadecimal digits."""
+    """Build the download request for `name`, which is a key, or "b3:" and a BLAKE3 hash in 64 hexadecimal digits."""
     if not isinstance(name, str):
-        raise TypeError(f"want a key (str), not {name!r}")
+        raise TypeError(f"the key must be a str, not {name!r}")
     digits = name.removeprefix(_HASH_PREFIX)
     if digits != name and len(digits) == _HASH_DIGITS and all(digit in "0123456789abcdef" for digit in digits.lower()):
         return RetrieveFile(hash=digits.lower(), start=start, end=end)
     return RetrieveFile(key=name, version=version, start=start, end=end)
 
 
-SHORT_BYTES = 64 * 1024  # so few bytes are hashed faster than handed over to a thread
+SHORT_BYTES = 64 * 1024  # up to this size, hashing inline is faster than handing the block to a thread
 
 
 class Retrieval:
-    """A retrieve in progress. Use it in `async with` and iterate its blocks; leaving early cancels it.
+    """A download in progress. Use it in `async with` and iterate over its blocks; leaving early cancels it.
 
-    The iteration ends normally only if all data arrived and, for a complete file, the hash is right. Otherwise
-    IntegrityError is raised after the last block, and the caller must discard the data.
+    The iteration ends normally only if all data arrived and, for a whole file, the hash matches. If the hash does not
+    match, IntegrityError is raised after the last block, and the caller must discard the data.
     """
 
     entry: KeyEntry
     stale: bool
     start: int
     length: int
-    content: bytes = b""  # everything, checked, if it came with the answer
+    content: bytes = b""  # all data, already verified, if it was small enough to come with the reply
 
     def __init__(self, link: Link, request: RetrieveFile, areas: object = None) -> None:
-        """`areas` has no effect. Earlier releases received large files through shared memory with it."""
+        """Prepare the download. `areas` is ignored; earlier releases used it to receive data through shared memory."""
         self._link, self._request = link, request
         self._exchange: Exchange | None = None
-        self._left = 0
-        self._unread = memoryview(b"")  # of `content`
-        self._waits = False  # the node waits to be told where to send the data
+        self._remaining = 0
+        self._unread = memoryview(b"")  # the part of `content` that has not been read yet
+        self._node_waiting = False  # the node is waiting for the client to choose between a passed file and the stream
 
     async def __aenter__(self) -> Self:
         exchange = self._exchange = await self._link.open(self._request, timeout_s=REQUEST_TIMEOUT_S)
@@ -261,11 +268,11 @@ class Retrieval:
         except BaseException:
             await self.stop()
             raise
-        self.entry, self.stale, self._waits = reply.entry, reply.stale, reply.waits
+        self.entry, self.stale, self._node_waiting = reply.entry, reply.stale, reply.waits
         self.start, self.length = reply.start, reply.length
-        self._left = reply.length
+        self._remaining = reply.length
         if reply.content:
-            self._left -= len(reply.content)
+            self._remaining -= len(reply.content)
             self._check_end(blake3(reply.content))
             self.content = reply.content
             self._unread = memoryview(reply.content)
@@ -277,36 +284,44 @@ class Retrieval:
         await self.stop()
 
     async def stop(self) -> None:
-        """Cancel the retrieve. Idempotent."""
+        """Cancel the download. Idempotent."""
         if self._exchange is not None:
-            await self._exchange.reset(Cancelled("the client has read enough"))
+            await self._exchange.reset(Cancelled("the client stopped the download"))
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill `buffer`; returns 0 at the end. RemoteProtocolError: the length differs from the announced one."""
+        """Read the next bytes into `buffer` and return their number, or 0 at the end.
+
+        Raises RemoteProtocolError if the node sends more or fewer bytes than it announced.
+        """
         assert self._exchange is not None
         if self._unread:
             size = min(len(buffer), len(self._unread))
             buffer[:size], self._unread = self._unread[:size], self._unread[size:]
             return size
-        if self._waits:
-            self._waits = False
+        if self._node_waiting:
+            self._node_waiting = False
             await self._exchange.finish()
         size = await self._exchange.read_into(buffer)
-        self._left -= size
-        if self._left < 0 or (size < len(buffer) and self._left):
-            raise RemoteProtocolError(f"the node announced {self.length} bytes and sent {self.length - self._left}")
+        self._remaining -= size
+        if self._remaining < 0 or (size < len(buffer) and self._remaining):
+            raise RemoteProtocolError(
+                f"the node announced {self.length} bytes and sent {self.length - self._remaining}"
+            )
         return size
 
     async def append_to(self, partial: Partial, progress: Progress | None) -> bool:
-        """Let the node write the data into `partial`. False: it cannot, and the data must be read."""
+        """Pass the temporary file `partial` to the node, so that the node appends the data to it directly.
+
+        Returns False if that is not possible; the caller must then read the data from the stream.
+        """
         assert self._exchange is not None
-        if not self._waits:
+        if not self._node_waiting:
             return False
-        # A node that hangs has the file locked, and may still write to it: nobody can go on with it.
+        # A hung node keeps the file locked and may still write to it. No download could resume it, so discard it.
         async with lent(self._link, partial.descriptor, partial.target, kept=partial.discard) as token:
             if not token:
                 return False
-            self._waits = False
+            self._node_waiting = False
             end = partial.size + self.length
             await self._exchange.send(token + partial.size.to_bytes(PLACE_BYTES), last=True)
             while isinstance(moved := await self._exchange.interim(), FileMoved):
@@ -314,12 +329,12 @@ class Retrieval:
                 if progress is not None:
                     progress(partial.size)
         if partial.size != end:
-            raise RemoteProtocolError(f"the node announced {self.length} bytes but wrote another number")
+            raise RemoteProtocolError(f"the node announced {self.length} bytes but wrote a different amount")
         return True
 
     @property
     def whole(self) -> bool:
-        """Whether this is the complete file, which has a hash."""
+        """True if the download covers the whole file, so that its hash can be verified."""
         return self.start == 0 and self.length == self.entry.size
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
@@ -339,8 +354,9 @@ class Retrieval:
             check_received(self.entry, hasher.hexdigest())
 
     async def views(self) -> AsyncIterator[memoryview]:
-        """As iterating the retrieval, but the last block comes after the hash was found right, and the memory of a
-        block changes once the next one is requested.
+        """Yield the blocks as views of reused buffers. Each view is valid only until the next one is requested.
+
+        Unlike plain iteration, this withholds the last block until the hash has been verified.
         """
         if self.content:
             async for content in self:
@@ -348,7 +364,7 @@ class Retrieval:
             return
         hasher = blake3() if self.whole else None
         size_max = min(CLIENT_BLOCK_BYTES, max(self.length, 1))
-        buffers = cycle([memoryview(bytearray(size_max)) for _ in range(3)])  # one arrives, one is hashed, one is out
+        buffers = cycle([memoryview(bytearray(size_max)) for _ in range(3)])  # receiving, hashing, with the caller
         arriving, held = next(buffers), memoryview(b"")
         reading = asyncio.ensure_future(self.read_into(arriving))
         try:
@@ -370,15 +386,20 @@ class Retrieval:
             await asyncio.gather(reading, return_exceptions=True)
 
     def _check_end(self, hasher: blake3) -> None:
-        """RemoteProtocolError, IntegrityError: these bytes are not the file or range."""
-        if self._left:
-            raise RemoteProtocolError(f"the node announced {self.length} bytes and sent {self.length - self._left}")
+        """Check that the download is complete and intact.
+
+        Raises RemoteProtocolError if its length is wrong, and IntegrityError if a whole file has the wrong hash.
+        """
+        if self._remaining:
+            raise RemoteProtocolError(
+                f"the node announced {self.length} bytes and sent {self.length - self._remaining}"
+            )
         if self.whole:
             check_received(self.entry, hasher.hexdigest())
 
 
 def _hash(hasher: blake3, block: bytes | memoryview) -> asyncio.Future[blake3] | None:
-    """Hash a short block now, and a long one in a thread, for which the caller waits."""
+    """Add `block` to the hash. A large block is hashed in a thread, and the caller must await the returned future."""
     if len(block) <= SHORT_BYTES:
         hasher.update(block)
         return None
@@ -386,13 +407,13 @@ def _hash(hasher: blake3, block: bytes | memoryview) -> asyncio.Future[blake3] |
 
 
 def check_received(entry: KeyEntry, digest: str) -> None:
-    """IntegrityError: the received data does not have the hash of the stored file."""
+    """Raise IntegrityError if `digest`, the hash of the received data, differs from the stored file's hash."""
     if digest != entry.hash:
-        raise IntegrityError(f"{entry.key!r}: the received data is wrong (hash {entry.hash[:16]}…); do not use it")
+        raise IntegrityError(f"{entry.key!r}: the received data is corrupt (hash {entry.hash[:16]}…); do not use it")
 
 
-# Runs something with the client's link, and again with a new one if that was lost.
-Lasting = Callable[[Callable[["Link"], Awaitable[Retrieved]]], Awaitable[Retrieved]]
+# Calls a function with the client's connection, and retries with a new connection if that one is lost.
+ReconnectingRunner = Callable[[Callable[["Link"], Awaitable[Retrieved]]], Awaitable[Retrieved]]
 
 
 async def retrieve_to(
@@ -401,20 +422,22 @@ async def retrieve_to(
     place: Place,
     progress: Progress | None,
     *,
-    lasting: Lasting,
+    lasting: ReconnectingRunner,
     follow: bool = True,
     afterwards: Afterwards | None = None,
 ) -> Retrieved:
-    """Retrieve a file or byte range to a target. A complete file continues an interrupted run.
+    """Download a file or byte range to `place`. An interrupted download of a whole file is resumed.
 
-    Afterwards the file is checked and synced and has the stored time and permissions, or it was skipped. After a
-    failure or a cancellation the target is unchanged, and the received part of a complete file is kept in a hidden file
-    for the next run. IntegrityError: the data differs from the stored file; it was deleted. FileThere: the name is
-    taken. FileUnusable: no space or no permission. Data is written into a device or fifo, with `lasting`. A link that
-    was stored as a link is created as a link.
+    On success the file has been verified and fsynced and has the stored mtime and permissions, or it was skipped. After
+    a failure or cancellation the target is unchanged, and the received part of a whole file is kept in a hidden file
+    for the next attempt.
 
-    Without `follow`, a link at the target is replaced, not the file that it leads to. Callers that retrieve many files
-    share `afterwards`.
+    If the target is a device or fifo, the data is written into it, and `with_reconnect` handles lost connections. A
+    stored symlink is recreated as a symlink. With `follow=False`, a symlink at the target is itself replaced, instead
+    of the file that it points to. Callers that download many files should share one `afterwards`.
+
+    Raises IntegrityError if the data does not match the stored hash (the data is deleted), FileThere if the name is
+    taken, and FileUnusable if the disk is full or permission is denied.
     """
     follow = follow and place.if_exists is IfExists.REPLACE
     afterwards = afterwards or Afterwards()
@@ -422,14 +445,14 @@ async def retrieve_to(
     wanted = msgspec.structs.replace(request, lends=may_lend(link))
     async with Retrieval(link, wanted) as retrieval:
         is_link = request.key and stat.S_ISLNK(retrieval.entry.mode)  # a request by hash always returns the content
-        if whole and is_link and await asyncio.to_thread(_may_be_link, place.path):
-            return await _retrieve_link(retrieval, place)
-        (target, special), spot = await asyncio.to_thread(_where, place, follow, afterwards)
-        if spot is not None:
-            with contextlib.suppress(FileThere):  # it was created meanwhile
+        if whole and is_link and await asyncio.to_thread(_may_create_symlink, place.path):
+            return await _retrieve_symlink(retrieval, place)
+        (target, special), final_name = await asyncio.to_thread(_choose_target, place, follow, afterwards)
+        if final_name is not None:
+            with contextlib.suppress(FileThere):  # the file appeared during the download
                 if whole:
-                    return await _retrieve_file(link, wanted, retrieval, spot, progress)
-                return await _retrieve_range(retrieval, spot, progress)
+                    return await _retrieve_file(link, wanted, retrieval, final_name, progress)
+                return await _retrieve_range(retrieval, final_name, progress)
         await retrieval.stop()
     if special:
         return await retrieve_special(request, target, progress, lasting)
@@ -440,8 +463,11 @@ async def retrieve_to(
     return await found_there(retrieval.entry, target, stale=retrieval.stale, afterwards=afterwards)
 
 
-def _where(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, Spot | None]:
-    """The target, and the name to use; None: it is not a regular file, or an existing file stays."""
+def _choose_target(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, Spot | None]:
+    """Resolve the target and choose the name to write to.
+
+    The second result is None if the target is not a regular file, or if an existing file must be kept.
+    """
     target = resolve_target(place.path, follow=follow)
     if not target.special:
         with contextlib.suppress(FileThere):
@@ -450,7 +476,9 @@ def _where(place: Place, follow: bool, afterwards: Afterwards) -> tuple[Target, 
 
 
 async def found_there(entry: KeyEntry, target: Path, *, stale: bool, afterwards: Afterwards) -> Retrieved:
-    """The result for an existing file. FileThere: it is not this version."""
+    """Return a "skipped" result if the existing file `target` has this version's content. Raises FileThere
+    otherwise.
+    """
     if not await asyncio.to_thread(has_content, target, entry):
         raise FileThere(str(target), "it differs from the stored one")
     await asyncio.to_thread(afterwards.clear, target)
@@ -458,8 +486,11 @@ async def found_there(entry: KeyEntry, target: Path, *, stale: bool, afterwards:
     return Retrieved(entry, target, 0, 0, stale, skipped=True, differs=differs)
 
 
-def _may_be_link(path: Path) -> bool:
-    """Whether the name is free, or belongs to a file or link. Devices are written into, and folders stay."""
+def _may_create_symlink(path: Path) -> bool:
+    """Return whether a symlink may be created at `path`: the name is free, or is a regular file or a symlink.
+
+    Devices are written into instead, and directories are never replaced.
+    """
     try:
         mode = path.lstat().st_mode
     except OSError:
@@ -467,8 +498,8 @@ def _may_be_link(path: Path) -> bool:
     return stat.S_ISREG(mode) or stat.S_ISLNK(mode)
 
 
-async def _retrieve_link(retrieval: Retrieval, place: Place) -> Retrieved:
-    """Create a single link, which may only lead to its own folder."""
+async def _retrieve_symlink(retrieval: Retrieval, place: Place) -> Retrieved:
+    """Download and create a single symlink, which must not point outside its own directory."""
     text = await link_text(retrieval)
     entry, stale = retrieval.entry, retrieval.stale
     made = await asyncio.to_thread(make_link, place, text, mtime_ns=entry.mtime_ns)
@@ -476,16 +507,16 @@ async def _retrieve_link(retrieval: Retrieval, place: Place) -> Retrieved:
 
 
 def linked(entry: KeyEntry, made: MadeLink, *, stale: bool) -> Retrieved:
-    """The result for a link that was stored as a link."""
+    """Return the download result for a symlink that was created or already existed."""
     return Retrieved(
         entry, made.path, 0 if made.there else entry.size, 0, stale, skipped=made.there, replaced=made.replaced
     )
 
 
 async def link_text(retrieval: Retrieval) -> str:
-    """The target of a stored link. FileUnusable: it is too long."""
+    """Read the target path of a stored symlink. Raises FileUnusable if it is too long to be one."""
     if retrieval.length > TEXT_BYTES_MAX:
-        raise FileUnusable(retrieval.entry.key, "is longer than a link's target can be")
+        raise FileUnusable(retrieval.entry.key, "is stored as a symlink, but its target is too long")
     return os.fsdecode(b"".join([block async for block in retrieval]))
 
 
@@ -493,21 +524,21 @@ async def _retrieve_file(
     link: Link,
     request: RetrieveFile,
     retrieval: Retrieval,
-    spot: Spot,
+    final_name: Spot,
     progress: Progress | None,
 ) -> Retrieved:
     entry = retrieval.entry
     if not entry.hash:
         raise RemoteProtocolError("the node did not send the file's hash")
-    partial = await asyncio.to_thread(Partial.open, spot.path, entry.hash)
+    partial = await asyncio.to_thread(Partial.open, final_name.path, entry.hash)
     try:
         if not 0 < partial.size <= entry.size:
             if partial.size:
                 await asyncio.to_thread(partial.restart)
             await _receive(retrieval, partial, progress)
-            return await _finish(partial, spot, entry, resumed=0, stale=retrieval.stale)
-        await retrieval.stop()  # otherwise the node reads ahead for both requests
-        return await _go_on(link, request, partial, spot, entry, progress)
+            return await _finish(partial, final_name, entry, resumed=0, stale=retrieval.stale)
+        await retrieval.stop()  # otherwise the node would read ahead for both requests
+        return await _resume(link, request, partial, final_name, entry, progress)
     except (IntegrityError, FileThere):
         partial.discard()
         raise
@@ -515,61 +546,74 @@ async def _retrieve_file(
         partial.close()
 
 
-async def _go_on(
+async def _resume(
     link: Link,
     request: RetrieveFile,
     partial: Partial,
-    spot: Spot,
+    final_name: Spot,
     entry: KeyEntry,
     progress: Progress | None,
 ) -> Retrieved:
-    """Retrieve what follows an earlier run's data; everything if that was not the beginning of this file."""
+    """Resume a download after the data in `partial`. If the result has the wrong hash, download the whole file
+    again.
+    """
     resumed = partial.size
     if progress is not None:
         progress(resumed)
     async with Retrieval(link, _request_again(request, entry, start=resumed)) as rest:
         await _receive(rest, partial, progress)
     with contextlib.suppress(IntegrityError):
-        return await _finish(partial, spot, entry, resumed=resumed, stale=rest.stale)
+        return await _finish(partial, final_name, entry, resumed=resumed, stale=rest.stale)
     await asyncio.to_thread(partial.restart)
     async with Retrieval(link, _request_again(request, entry, start=0)) as whole:
         await _receive(whole, partial, progress)
-    return await _finish(partial, spot, entry, resumed=0, stale=whole.stale)
+    return await _finish(partial, final_name, entry, resumed=0, stale=whole.stale)
 
 
 def _request_again(request: RetrieveFile, entry: KeyEntry, *, start: int) -> RetrieveFile:
-    """The same version again, even if the key has a newer one."""
+    """Return a request for the version `entry` from offset `start`, even if the key now has a newer version."""
     version = entry.version if request.key else 0
     return msgspec.structs.replace(request, version=version, start=start)
 
 
-async def _finish(partial: Partial, spot: Spot, entry: KeyEntry, *, resumed: int, stale: bool) -> Retrieved:
-    """Check and rename the file. IntegrityError, FileThere: it was not renamed and still exists."""
+async def _finish(partial: Partial, final_name: Spot, entry: KeyEntry, *, resumed: int, stale: bool) -> Retrieved:
+    """Verify the temporary file and rename it to its final name.
+
+    Raises IntegrityError if the hash is wrong, and FileThere if the name is taken. The temporary file then still
+    exists.
+    """
 
     def finish() -> None:
         partial.check(entry.hash)
-        partial.finish(mode=entry.mode, mtime_ns=entry.mtime_ns, put=spot.put, afterwards=spot.afterwards)
+        partial.finish(mode=entry.mode, mtime_ns=entry.mtime_ns, put=final_name.put, afterwards=final_name.afterwards)
 
     await asyncio.to_thread(finish)
-    return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=spot.replaced)
+    return Retrieved(entry, partial.target, entry.size, resumed, stale, replaced=final_name.replaced)
 
 
-async def _retrieve_range(retrieval: Retrieval, spot: Spot, progress: Progress | None) -> Retrieved:
-    """As for a complete file, but without continuing an interrupted run."""
-    partial = await asyncio.to_thread(Partial.create, spot.path)
+async def _retrieve_range(retrieval: Retrieval, final_name: Spot, progress: Progress | None) -> Retrieved:
+    """Download a byte range through a temporary file. Unlike a whole file, a range cannot be resumed."""
+    partial = await asyncio.to_thread(Partial.create, final_name.path)
     try:
         await _receive(retrieval, partial, progress)
         entry = retrieval.entry
         await asyncio.to_thread(
-            partial.finish, mode=entry.mode, mtime_ns=entry.mtime_ns, put=spot.put, afterwards=spot.afterwards
+            partial.finish,
+            mode=entry.mode,
+            mtime_ns=entry.mtime_ns,
+            put=final_name.put,
+            afterwards=final_name.afterwards,
         )
     finally:
         partial.discard()
-    return Retrieved(entry, partial.target, retrieval.length, 0, retrieval.stale, replaced=spot.replaced)
+    return Retrieved(entry, partial.target, retrieval.length, 0, retrieval.stale, replaced=final_name.replaced)
 
 
 async def _receive(retrieval: Retrieval, partial: Partial, progress: Progress | None) -> None:
-    """Append all data to `partial`. Unless the node does this, one block is written while the next one arrives."""
+    """Append the downloaded data to `partial`, writing each block while the next one arrives.
+
+    If the node accepts the file descriptor, it writes the data itself.
+    """
     size_max = min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))
     arriving, written = memoryview(bytearray(size_max)), memoryview(bytearray(size_max))
     writing: asyncio.Future[None] | None = None
@@ -587,7 +631,7 @@ async def _receive(retrieval: Retrieval, partial: Partial, progress: Progress | 
                 progress(done)
         if writing is not None:
             await writing
-    except FileUnusable:  # no space: do not keep a part of the file
+    except FileUnusable:  # probably disk full: do not keep the partial file
         partial.discard()
         raise
     finally:
@@ -596,43 +640,43 @@ async def _receive(retrieval: Retrieval, partial: Partial, progress: Progress | 
 
 
 class Delivery:
-    """Passes a file or range to `write` (such as os.write or RawIOBase.write) in order, in a thread; for pipes.
+    """A download into a pipe: it passes a file or range in order to `write` (such as os.write), called in a thread.
 
-    What was passed on cannot be taken back. After a lost link, another `run` therefore continues with the next byte of
-    the same version, and the hash of a complete file covers all runs. IntegrityError is raised after everything was
-    written, so the reader of a pipe must check the exit code of this side. BrokenPipeError: the reader has closed the
-    pipe.
+    Data that was written cannot be taken back. After a lost connection, calling `run` again therefore resumes at the
+    next byte of the same version, and the hash of a whole file covers all runs. IntegrityError is raised only after
+    everything was written, so the reader of a pipe must check the writer's exit code. BrokenPipeError is raised if the
+    reader closes the pipe.
     """
 
     def __init__(self, request: RetrieveFile, write: Callable[[memoryview], int], progress: Progress | None) -> None:
-        self.done = 0  # bytes passed on
+        self.done = 0  # bytes written so far
         self._request, self._write, self._progress = request, write, progress
         self._hasher = blake3()
         self._first: Retrieval | None = None
 
     async def run(self, link: Link) -> Retrieved:
-        """Pass on everything that was not passed on yet."""
+        """Download and write all data that earlier runs have not written yet."""
         first = self._first
         if first is None or self.done < first.length:
-            async with Retrieval(link, self._rest()) as retrieval:
+            async with Retrieval(link, self._remaining_request()) as retrieval:
                 first = self._first = first or retrieval
                 buffer = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(retrieval.length, 1))))
                 while size := await retrieval.read_into(buffer):
-                    await asyncio.to_thread(self._pass_on, buffer[:size])
+                    await asyncio.to_thread(self._write_block, buffer[:size])
                     if self._progress is not None:
                         self._progress(self.done)
         if first.whole:
             check_received(first.entry, self._hasher.hexdigest())
         return Retrieved(first.entry, Path("-"), self.done, 0, first.stale)
 
-    def _rest(self) -> RetrieveFile:
+    def _remaining_request(self) -> RetrieveFile:
         first = self._first
         if first is None:
             return self._request
         rest = _request_again(self._request, first.entry, start=first.start + self.done)
         return msgspec.structs.replace(rest, end=first.start + first.length)
 
-    def _pass_on(self, block: memoryview) -> None:
+    def _write_block(self, block: memoryview) -> None:
         self._hasher.update(block)
         while block:
             written = self._write(block)
@@ -640,11 +684,13 @@ class Delivery:
             block = block[written:]
 
 
-async def retrieve_special(request: RetrieveFile, path: Path, progress: Progress | None, lasting: Lasting) -> Retrieved:
-    """Write a file or range into the device or fifo at `path`."""
+async def retrieve_special(
+    request: RetrieveFile, path: Path, progress: Progress | None, lasting: ReconnectingRunner
+) -> Retrieved:
+    """Download a file or range into the device or fifo at `path`."""
     try:
-        # A file object instead of a descriptor: after a cancellation, a write in a thread finds it closed, whereas a
-        # descriptor could belong to another file by then.
+        # Use a file object rather than a descriptor. After a cancellation, a write still pending in a thread finds the
+        # object closed, whereas the descriptor number could belong to another file by then.
         file = await asyncio.to_thread(path.open, "wb", buffering=0)
     except OSError as error:
         raise FileUnusable(str(path), error.strerror or str(error)) from error
@@ -655,5 +701,5 @@ async def retrieve_special(request: RetrieveFile, path: Path, progress: Progress
         except (NodeNotRunning, PeerUnreachable, PeerTimeout) as error:
             if not delivery.done:
                 raise
-            # Not an error of the node: callers repeat those, and would write the beginning a second time.
-            raise PeerUnreachable(str(path), f"got only the first {delivery.done:,} bytes ({error})") from error
+            # Blame the path, not the node: callers retry errors of the node, and would write the beginning twice.
+            raise PeerUnreachable(str(path), f"received only the first {delivery.done:,} bytes ({error})") from error

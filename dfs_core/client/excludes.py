@@ -1,8 +1,8 @@
-"""Which files of a folder are not stored: patterns in the syntax of .gitignore, and caches.
+"""Exclude rules for uploads: patterns in .gitignore syntax, and cache directories.
 
-Patterns come from the caller and from files named `.dfsignore`, each of which is about its own folder. The last pattern
-that fits decides; the caller's come last, and a file in a folder comes after those above it. What is in an excluded
-folder is excluded, except what the caller includes.
+Patterns come from the caller and from `.dfsignore` files, each of which applies to its own directory tree. The last
+matching pattern wins. Files in deeper directories come after those in their parents, and the caller's patterns come
+last. Everything inside an excluded directory is excluded, except for what the caller explicitly includes.
 """
 
 from __future__ import annotations
@@ -19,48 +19,53 @@ from dfs_core.errors import FileUnusable, InvalidInput
 IGNORE_NAME = ".dfsignore"
 _IGNORE_BYTES_MAX = 1024 * 1024
 CACHE_NAME = "CACHEDIR.TAG"
-_CACHE_BEGINS = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
+_CACHE_SIGNATURE = b"Signature: 8a477f597d28d172789f06886806bc55"  # https://bford.info/cachedir/
 _ENCODINGS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 
 
 class Excluded(NamedTuple):
-    """What the caller excludes. In `patterns`, one that begins with "!" includes again, as in .gitignore.
+    """The caller's exclude options. `patterns` use .gitignore syntax, in which a leading "!" negates a pattern.
 
-    `includes`: patterns of files that are stored although they, or a folder above them, are excluded.
+    `includes` are patterns for files that are uploaded even if they or a parent directory are excluded.
     """
 
     patterns: tuple[str, ...] = ()
-    caches: bool = False  # folders with a CACHEDIR.TAG
+    caches: bool = False  # exclude directories that contain a CACHEDIR.TAG
     includes: tuple[str, ...] = ()
 
 
 class _Patterns(NamedTuple):
-    """The patterns for what is below `folder`, the last one first."""
+    """The patterns that apply below the directory `folder`, in reverse order, so that the first match wins."""
 
     folder: str
     patterns: Sequence[Pattern]
 
     def decide(self, path: str, *, is_folder: bool) -> bool | None:
-        """Whether the path is excluded; None if no pattern fits. The folders above it are not."""
+        """Return whether the path is excluded, or None if no pattern matches. Its parent directories are not
+        checked.
+        """
         name = one_spelling(path[len(self.folder) :].lstrip("/"))
-        for pattern in self.patterns if name else ():  # the folder itself is not excluded
+        for pattern in self.patterns if name else ():  # patterns never apply to their own directory
             if pattern.matches(name, is_folder=is_folder):
                 return pattern.excludes
         return None
 
 
 class Rules(NamedTuple):
-    """What holds in one folder: the patterns of files from the top down, then the caller's."""
+    """The exclude rules in effect in one directory.
+
+    `patterns` come from `.dfsignore` files, outermost first. `own` are the caller's patterns, which take precedence.
+    """
 
     patterns: tuple[_Patterns, ...] = ()
     own: tuple[_Patterns, ...] = ()
     caches: bool = False
     included: _Patterns | None = None
-    left_out: bool = False  # this folder is excluded, and only what `included` names is stored
+    left_out: bool = False  # this directory is excluded, so only files that match `included` are uploaded
 
     @classmethod
     def of(cls, folder: str, excluded: Excluded) -> Rules:
-        """InvalidInput: one of the caller's patterns is not valid."""
+        """Return the rules for the tree at `folder`. Raises InvalidInput if a pattern in `excluded` is invalid."""
         for one in (*excluded.patterns, *excluded.includes):
             if one in ("!", "!/"):
                 raise InvalidInput(f"not a valid pattern: {one!r} names nothing")
@@ -69,10 +74,14 @@ class Rules(NamedTuple):
         return cls((), own, excluded.caches, included)
 
     def entering(self, folder: str, names: Collection[str]) -> Rules | None:
-        """The rules in `folder`, which has these names. None: nothing in it is stored. FileUnusable: its patterns."""
+        """Return the rules that apply inside the directory `folder`, whose entries are `names`.
+
+        Returns None if everything in it is excluded. Raises FileUnusable if its `.dfsignore` is unreadable or too
+        large.
+        """
         left_out = self.leave_out(folder, is_folder=True)
         if not left_out and self.caches and CACHE_NAME in names:
-            left_out = _begins_as_cache(os.path.join(folder, CACHE_NAME))
+            left_out = _has_cache_signature(os.path.join(folder, CACHE_NAME))
         if left_out:
             return None if self.included is None else self._replace(left_out=True)
         rules = self._replace(left_out=False) if self.left_out else self
@@ -82,11 +91,13 @@ class Rules(NamedTuple):
         return rules._replace(patterns=(*self.patterns, _Patterns(folder, _parsed(_lines(path)))))
 
     def exclude(self, path: str, *, is_folder: bool) -> bool:
-        """Whether this file, or everything in this folder, is excluded."""
+        """Return whether this file is excluded or, for a directory, whether everything in it is."""
         return not (is_folder and self.included is not None) and self.leave_out(path, is_folder=is_folder)
 
     def leave_out(self, path: str, *, is_folder: bool) -> bool:
-        """Whether this file or folder itself is excluded."""
+        """Return whether this file or directory itself is excluded. An excluded directory may contain included
+        files.
+        """
         if self.included is not None:
             wanted = self.included.decide(path, is_folder=is_folder)
             if wanted is not None:
@@ -106,7 +117,7 @@ def _parsed(lines: Iterable[str]) -> Sequence[Pattern]:
 
 
 def _lines(path: str) -> list[str]:
-    """The patterns in a file, whatever editor saved it."""
+    """Return the lines of a pattern file. UTF-8 and UTF-16, byte order marks and CRLF line ends are accepted."""
     try:
         with open(path, "rb") as file:
             data = file.read(_IGNORE_BYTES_MAX + 1)
@@ -119,9 +130,9 @@ def _lines(path: str) -> list[str]:
     return [line.removesuffix("\r") for line in text.split("\n")]
 
 
-def _begins_as_cache(path: str) -> bool:
+def _has_cache_signature(path: str) -> bool:
     try:
         with open(path, "rb") as file:
-            return file.read(len(_CACHE_BEGINS)) == _CACHE_BEGINS
+            return file.read(len(_CACHE_SIGNATURE)) == _CACHE_SIGNATURE
     except OSError:
         return False

@@ -1,7 +1,8 @@
-"""One pattern of .gitignore, as git reads it (its wildmatch.c), for names that are text instead of bytes.
+"""Match one .gitignore pattern with the semantics of git's wildmatch.c, but on text instead of bytes.
 
-The package pathspec decides about complete paths of files. Here each name is decided alone, on the way down, and git's
-rules for character classes, `**/` at the end and patterns that match nothing are kept.
+The pathspec package is not used because it matches complete file paths. Here each entry is matched separately while
+descending the tree, and git's rules are preserved for character classes, a trailing `**/`, and patterns that can never
+match.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ _LITERAL = re.compile(r"[^*?\[\\]*")
 
 
 class Pattern(NamedTuple):
-    """`regex` matches the complete path below the pattern's folder, or the last name of it (`name_only`)."""
+    """A compiled .gitignore pattern.
+
+    `regex` matches the whole path relative to the pattern's directory or, if `name_only` is set, its last component.
+    """
 
     regex: re.Pattern[str]
     excludes: bool
@@ -36,10 +40,12 @@ class Pattern(NamedTuple):
 
     @classmethod
     def parse(cls, line: str) -> Pattern | None:
-        """None: an empty line, a comment, or a pattern that matches nothing."""
+        """Parse one line of a pattern file. Returns None for an empty line, a comment or a pattern that cannot
+        match.
+        """
         text = line.rstrip(" ")
         if text != line and (len(text) - len(text.rstrip("\\"))) % 2:
-            text += " "  # it is escaped
+            text += " "  # an escaped trailing space is kept
         if text.startswith("#"):
             return None
         excludes = not text.startswith("!")
@@ -51,19 +57,22 @@ class Pattern(NamedTuple):
         return None if regex is None else cls(re.compile(regex, re.DOTALL), excludes, folders_only, name_only)
 
     def matches(self, path: str, *, is_folder: bool) -> bool:
-        """Whether the pattern is about this file or folder itself, and not only about a folder above it."""
+        """Return whether the pattern matches this file or directory itself. Matches of its parents do not count."""
         if self.folders_only and not is_folder:
             return False
         return self.regex.fullmatch(path.rpartition("/")[2] if self.name_only else path) is not None
 
 
 def _translated(text: str, *, paths: bool) -> str | None:
-    """The regular expression. None: nothing matches. `paths`: `**` may match several folders."""
+    """Translate a pattern to a regular expression. Returns None if the pattern cannot match anything.
+
+    With `paths`, `**` may match across directories.
+    """
     if not text:
         return None
     found = _LITERAL.match(text)
-    begin = at = found.end() if found else 0  # git compares these characters first, so `**` may follow them
-    regex, stars = [re.escape(text[:begin])], list[int]()  # places of `[^/]*` since the last `**`
+    begin = at = found.end() if found else 0  # git strips this literal prefix first, so `**` may follow it
+    regex, stars = [re.escape(text[:begin])], list[int]()  # indexes of `[^/]*` since the last `**`
     while at < len(text):
         char, at = text[at], at + 1
         if char == "*":
@@ -73,11 +82,11 @@ def _translated(text: str, *, paths: bool) -> str | None:
             several = paths and at - first > 1 and (first == begin or text[first - 1] == "/")
             if several and text[at : at + 1] in ("/", ""):
                 folders = "(?:.*/)?" if at < len(text) else ".*"
-                if regex[-1] != folders:  # twice means the same and takes much longer
+                if regex[-1] != folders:  # a repetition matches the same and is much slower
                     regex.append(folders)
                 at, stars = at + 1, []
                 continue
-            if stars:  # what stood between two of them matches at its first place, so that no time is lost
+            if stars:  # match the text between two stars at its first occurrence, to avoid backtracking
                 regex[stars[-1]] = "(?>[^/]*?"
                 regex.append(")")
             stars.append(len(regex))
@@ -101,7 +110,10 @@ def _translated(text: str, *, paths: bool) -> str | None:
 
 
 def _bracket(text: str, at: int) -> tuple[str, int] | None:
-    """The expression for what follows a "[", and where the pattern goes on. None: it has no end."""
+    """Translate the bracket expression that starts at index `at`, just after its "[".
+
+    Returns the regular expression and the index after the "]", or None if it is unterminated or invalid.
+    """
     negated = text[at : at + 1] in ("!", "^")
     at += negated
     inside, before, first = "", "", True

@@ -1,4 +1,4 @@
-"""The calls of `Client` for earlier versions of keys and earlier states of folders."""
+"""The methods of `Client` that read and restore earlier versions of keys and earlier states of folders."""
 
 from __future__ import annotations
 
@@ -31,24 +31,24 @@ if TYPE_CHECKING:
 
     from dfs_core.encoding.admin_messages import ChangesListed, KeyChange
 
-PAST = 3  # the first version of the protocol in which nodes list earlier moments
+PAST = 3  # the protocol version that introduced point-in-time listings
 
 
 class HistoryCalls(Calls):
-    """Calls for the past."""
+    """The mixin that provides the version history methods of `Client`."""
 
     # -- earlier versions
 
     async def page_history(self, key: str, before: int = 0, limit: int = 1000, hashes: bool = False) -> VersionPage:
-        """Up to `limit` versions of a key with numbers below `before`, newest first. KeyNotFound: there is none.
+        """Return up to `limit` versions of a key with numbers below `before`, newest first.
 
-        `hashes`: include hashes and attributes.
+        `hashes` includes hashes and attributes. Raises KeyNotFound if the key has no versions.
         """
         request = GetHistory(key, before, limit, hashes)
         return await self._call(request, VersionPage)
 
     async def history(self, key: str) -> AsyncGenerator[KeyEntry, None]:
-        """All stored versions of a key, newest first, including removals."""
+        """Yield all stored versions of a key, including removals, newest first."""
         before = 0
         while True:
             page = await self.page_history(key, before)
@@ -59,9 +59,10 @@ class HistoryCalls(Calls):
             before = page.before
 
     async def version_at(self, key: str, at: datetime) -> KeyEntry:
-        """The version of a key that was current at a moment. NotFound: it did not exist then, or the version expired.
+        """Return the version of a key that was current at the time `at`.
 
-        The moment counts by the clocks of the nodes that stored the versions (`KeyEntry.stored_ms`).
+        Times are those of the nodes that stored the versions (`KeyEntry.stored_ms`). Raises NotFound if the key did not
+        exist then, or if that version has expired.
         """
         at_ms = wall_ms(at)
         async with contextlib.aclosing(self.history(key)) as entries:
@@ -71,7 +72,7 @@ class HistoryCalls(Calls):
                         break
                     return entry
         raise NotFound(
-            f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version of that time has"
+            f"{key!r} did not exist on {at.astimezone():%Y-%m-%d at %H:%M:%S}, or its version from that time has"
             " expired; 'dfs-core history' lists the versions"
         )
 
@@ -84,9 +85,10 @@ class HistoryCalls(Calls):
         limit: int = 1000,
         folders: bool = False,
     ) -> ChangesListed:
-        """Up to `limit` keys that start with `prefix`, follow `after`, and differ between two moments.
+        """Return up to `limit` keys that changed between `since` and `until`, which defaults to now.
 
-        `until` None: the present. `folders`: as in `page_keys`. Refused: the node is too old.
+        Only keys that start with `prefix` and sort after `after` are listed. See `page_keys` for `folders`. Raises
+        Refused if the node is too old.
         """
         request = messages.ListChanges(prefix, wall_ms(since), wall_ms(until), after, limit)
         page = await self._call(request, messages.ChangesListed, protocol=PAST)
@@ -95,7 +97,7 @@ class HistoryCalls(Calls):
     async def changes(
         self, prefix: str, since: datetime, until: datetime | None = None, *, folders: bool = False
     ) -> AsyncGenerator[KeyChange, None]:
-        """All keys that start with `prefix` and differ between two moments. Arguments as for `page_changes`."""
+        """Yield all keys that start with `prefix` and changed between `since` and `until`. See `page_changes`."""
         page = await self.page_changes(prefix, since, until, folders=folders)
         while True:
             for change in page.changes:
@@ -105,23 +107,24 @@ class HistoryCalls(Calls):
             page = await self.page_changes(prefix, since, until, page.after, folders=folders)
 
     async def kept_since(self) -> datetime:
-        """Since when every state of every folder is kept; of earlier moments, files may be missing.
+        """Return the earliest time for which the history is complete. Listings of earlier times may lack files.
 
-        The settings `history_ms` and `removed_ms` decide this.
+        This follows from the settings `history_ms` and `removed_ms`.
         """
-        from datetime import UTC, datetime  # `ls` needs no dates
+        from datetime import UTC, datetime  # imported late: `ls` does not need it
 
         listed = await self._call(GetSettings(), SettingsListed)
         kept_ms = min(setting.value for setting in listed.settings if setting.name in ("history_ms", "removed_ms"))
         return datetime.fromtimestamp(max(0.0, time.time() - kept_ms / 1000), UTC)
 
     async def restore(self, key: str, version: int = 0, *, at: datetime | None = None) -> FileStored:
-        """Make an older version of a key current again, as a new version. No chunk is sent.
+        """Make an older version of a key current again, as a new version. No chunks are transferred.
 
-        `at`: the version that was current at that moment. Without it and `version`, a removal is undone; InvalidInput:
-        the key is not removed. KeyNotFound, VersionNotFound, NotFound: the version was deleted.
+        `at` selects the version that was current at that time. With neither `version` nor `at`, the key's removal is
+        undone; InvalidInput is raised if the key is not removed. Raises KeyNotFound, VersionNotFound or NotFound if the
+        version no longer exists.
         """
-        if len(spellings(key)) > 1:  # the store may have it in the other Unicode normal form
+        if len(spellings(key)) > 1:  # the cluster may have the key in the other Unicode normal form
             key = (await self.page_history(key, limit=1)).entries[0].key
         version = await self._version(key, version, at) or await self._before_removal(key)
         return await self._copy(CopyKey(key, check_key(key), False, version, upload.new_store_id()))
@@ -135,17 +138,17 @@ class HistoryCalls(Calls):
                         return entry.version
                     raise InvalidInput(f"{key!r} is not removed; name a version ('dfs-core history' lists them)")
                 removed = True
-        raise NotFound(f"nothing is left of {key!r} but its removal")
+        raise NotFound(f"{key!r} was removed, and no earlier version of it is left")
 
     @abstractmethod
     async def _copy(self, request: CopyKey) -> FileStored: ...
 
     async def _version(self, name: str, version: int, at: datetime | None) -> int:
-        """The number of the version that a caller means, by its number or by a moment; 0: the current one."""
+        """Return the version number that the caller selected with `version` or `at`. 0 means the current version."""
         if at is None:
             return version
         if version:
-            raise InvalidInput("name either a version or a moment")
+            raise InvalidInput("specify either a version or a point in time, not both")
         return (await self.version_at(name, at)).version
 
 
@@ -155,5 +158,5 @@ def _is_file(change: KeyChange) -> bool:
 
 
 def wall_ms(moment: datetime | None) -> int:
-    """The moment as `KeyEntry.stored_ms`, at least 1; 0 for None."""
+    """Convert a time to Unix milliseconds as in `KeyEntry.stored_ms`. Returns 0 for None, otherwise at least 1."""
     return 0 if moment is None else max(1, round(moment.timestamp() * 1000))

@@ -1,9 +1,10 @@
-"""Writing retrieved files: temporary files, existing files, and names that the file system does not support.
+"""Write downloaded files to disk safely, handling existing files and names that the file system does not support.
 
-A file is written beside its target under another name, checked, synced and renamed, so the target is always the old or
-the complete new file. The temporary name contains the content's hash, so the next run continues an interrupted one. Two
-simultaneous retrieves use different files, since the first one locks its own. Blocks of zeros become holes. What a file
-system does not support (permissions, times, locks, syncing a folder) is left out.
+A file is written under a temporary name next to its target, verified, fsynced and renamed, so the target is always
+either the old file or the complete new one. The temporary name contains the content hash, so that the next download can
+resume an interrupted one. Two concurrent downloads use different temporary files, because the first one holds a lock on
+its file. Blocks of zeros become holes. Operations that the file system does not support (permissions, times, locks,
+fsync of a directory) are skipped.
 """
 
 from __future__ import annotations
@@ -37,76 +38,82 @@ if TYPE_CHECKING:
     from _typeshed import StrPath
 
 _SUFFIX = ".dfs-partial"
-_HANDED_ON_BYTES = 4 * MIB
-_BEGUN_BYTES = 256 * KIB  # smaller files are synced together
-_NOT_THERE = {errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
+_WRITEBACK_STEP_BYTES = 4 * MIB
+_EARLY_WRITEBACK_BYTES = (
+    256 * KIB
+)  # start writeback early for files of this size; smaller ones wait for the batch's fsync
+_UNSUPPORTED = {errno.EPERM, errno.EACCES, errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP}
 
-_NOT_THERE |= {errno.ENOLCK, errno.EOVERFLOW, errno.ERANGE, errno.ENOTTY}
+_UNSUPPORTED |= {errno.ENOLCK, errno.EOVERFLOW, errno.ERANGE, errno.ENOTTY}
 
 
-class where_supported:  # noqa: N801  # reads like contextlib.suppress, and as a generator it would take thrice as long
-    """A context that ignores errors of calls that this file system does not support."""
+class where_supported:  # noqa: N801  # named like contextlib.suppress; a generator would be three times slower
+    """A context manager that ignores errors which mean that the file system does not support an operation."""
 
     def __enter__(self) -> None: ...
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> bool:
-        return isinstance(error, OSError) and error.errno in _NOT_THERE
+        return isinstance(error, OSError) and error.errno in _UNSUPPORTED
 
 
 def partial_name(target_name: str, content: str) -> str:
-    """The name of a temporary file for `content` (hexadecimal hash) beside the target. Always short, and hidden."""
-    return f".{_mark(target_name)}-{content[:32]}{_SUFFIX}"
+    """Return the short, hidden name of the temporary file for a target. `content` is the file's hexadecimal hash."""
+    return f".{_name_hash(target_name)}-{content[:32]}{_SUFFIX}"
 
 
 def own_partial_name(target_name: str) -> str:
-    """A new temporary name, which no other run will continue."""
+    """Return a random temporary name, which no other download will resume."""
     return partial_name(target_name, os.urandom(16).hex())
 
 
-def _mark(target_name: str) -> str:
+def _name_hash(target_name: str) -> str:
     return blake3(os.fsencode(target_name)).digest(length=8).hex()
 
 
 class Partial:
-    """A temporary file, open and locked. All methods block: call them in a thread. `close` may be called at any time.
+    """The open, locked temporary file of a download.
 
-    After `finish`, the target contains the appended data, and the temporary file is gone.
+    After `finish`, the target contains the appended data and the temporary file is gone. All methods do blocking I/O,
+    so call them in a thread. `close` may be called at any time.
     """
 
     def __init__(self, target: Path, path: Path, descriptor: int) -> None:
         self.target, self.path = target, path
         self._descriptor = descriptor
         self._hasher = blake3()
-        self._lock = threading.Lock()  # after a cancellation, the thread may still write
-        self._given_up = False
+        self._lock = threading.Lock()  # after a cancellation, a worker thread may still be writing
+        self._aborted = False
         self._locked = True
-        self.size = self._handed_on = 0
+        self.size = self._writeback_offset = 0
 
     @classmethod
     def open(cls, target: Path, content: str) -> Partial:
-        """Open the temporary file of `content` for `target`, including the data of an earlier run (`size`)."""
-        with _ours(target):
+        """Open or create the temporary file for `target` and the content hash `content`.
+
+        Data from an interrupted download is kept, and `size` is its length.
+        """
+        with _translate_os_errors(target):
             path = target.with_name(partial_name(target.name, content))
             opened = _open_locked(path)
             if opened is None:
                 return cls.create(target)
             partial = cls(target, path, opened[0])
             partial._locked = opened[1]
-            partial._hash_what_is_there()
+            partial._hash_existing_data()
             return partial
 
     @classmethod
     def create(cls, target: Path) -> Partial:
-        """Open a new one, which no other run will continue."""
-        with _ours(target):
+        """Create a temporary file with a random name, which no other download will resume."""
+        with _translate_os_errors(target):
             path = target.with_name(own_partial_name(target.name))
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
             _lock(descriptor)
             return cls(target, path, descriptor)
 
     def append(self, data: memoryview) -> None:
-        """Write and hash `data`. FileUnusable: no space, or the disk failed. Does nothing after `close`."""
-        with self._lock, _ours(self.target):
+        """Write and hash `data`. Does nothing after `close`. Raises FileUnusable if the disk is full or fails."""
+        with self._lock, _translate_os_errors(self.target):
             if self._descriptor < 0:
                 return
             self._hasher.update(data)
@@ -114,50 +121,52 @@ class Partial:
                 if not (zeros and _leave_hole(self._descriptor, self.size + len(part))):
                     _write_all(self._descriptor, part)
                 self.size += len(part)
-            self._begin_to_sync()
+            self._start_writeback()
 
     @property
     def descriptor(self) -> int:
-        """For another process that appends data instead of this one."""
+        """The file descriptor, to pass to the node so that it appends the data itself."""
         return self._descriptor
 
     def take_in(self, size: int) -> None:
-        """Hash the data that another process has appended, up to `size`. IntegrityError: there is less."""
+        """Hash the data that the node has appended, up to offset `size`. Raises IntegrityError if the file is
+        shorter.
+        """
         block = memoryview(bytearray(min(CLIENT_BLOCK_BYTES, max(size - self.size, 1))))
-        with self._lock, _ours(self.target):
+        with self._lock, _translate_os_errors(self.target):
             while self.size < size and self._descriptor >= 0:
                 count = os.readv(self._descriptor, [block[: size - self.size]])
                 if not count:
-                    raise IntegrityError(f"{self.target}: data is missing that the node has written")
+                    raise IntegrityError(f"{self.target}: the file is shorter than what the node reported writing")
                 self._hasher.update(block[:count])
                 self.size += count
-            self._begin_to_sync()
+            self._start_writeback()
 
-    def _begin_to_sync(self) -> None:
-        """Let the system write new data to disk, so that `finish` waits less."""
-        length = self.size - self._handed_on
-        if length >= _HANDED_ON_BYTES and self._descriptor >= 0:
-            begin_to_sync(self._descriptor, self._handed_on, length)
-            self._handed_on = self.size
+    def _start_writeback(self) -> None:
+        """Start writeback of the new data, so that the fsync in `finish` takes less time."""
+        length = self.size - self._writeback_offset
+        if length >= _WRITEBACK_STEP_BYTES and self._descriptor >= 0:
+            begin_to_sync(self._descriptor, self._writeback_offset, length)
+            self._writeback_offset = self.size
 
     def restart(self) -> None:
-        """Delete all data, because it is not the beginning of this file."""
+        """Truncate the file to zero length, because its data is not the beginning of the file being downloaded."""
         if self.size == 0:
             return
-        with self._lock, _ours(self.target):
+        with self._lock, _translate_os_errors(self.target):
             os.ftruncate(self._descriptor, 0)
             os.lseek(self._descriptor, 0, os.SEEK_SET)
-            self._hasher, self.size, self._handed_on = blake3(), 0, 0
+            self._hasher, self.size, self._writeback_offset = blake3(), 0, 0
 
     def check(self, content: str) -> None:
-        """IntegrityError unless the data has the hash `content` (hexadecimal)."""
-        if not self._locked:  # another process may have written into it
-            self._hash_what_is_there()
+        """Raise IntegrityError unless the data has the hexadecimal hash `content`."""
+        if not self._locked:  # without a lock, another process may have written to the file
+            self._hash_existing_data()
         found = self._hasher.hexdigest()
         if found != content:
             raise IntegrityError(
-                f"{self.target}: what arrived hashes to {found[:16]}…, the stored file to {content[:16]}…; nothing was "
-                "written. Retrieve it again, and run 'dfs-core stat' on its key if that repeats"
+                f"{self.target}: the received data has the hash {found[:16]}…, expected {content[:16]}…; nothing was "
+                "written. Retrieve it again, and run 'dfs-core stat' on its key if the error repeats"
             )
 
     def finish(
@@ -168,15 +177,15 @@ class Partial:
         put: Callable[[Path], Path] | None = None,
         afterwards: Afterwards | None = None,
     ) -> None:
-        """Sync the file and give it the target's name, `mode` (0: the usual one) and `mtime_ns`.
+        """Set the file's `mode` (0 for the default) and mtime, fsync it, and rename it to the target.
 
-        `put` gives the file its name and returns it; without `put`, an existing file is replaced.
+        If `put` is given, it performs the rename and returns the final path. Otherwise an existing file is replaced.
         """
-        with self._lock, _ours(self.target):
+        with self._lock, _translate_os_errors(self.target):
             set_facts(self._descriptor, mode=mode, mtime_ns=mtime_ns)
             with where_supported():
                 sync_file(self._descriptor)
-            if self._given_up:  # cancelled during the sync: the caller will not learn that the file exists
+            if self._aborted:  # cancelled during the fsync: the caller would never learn that the file exists
                 raise Cancelled(f"{self.target}: nothing was written")
             self.target = put(self.path) if put is not None else self.path.replace(self.target)
             self._close()
@@ -184,7 +193,7 @@ class Partial:
 
     def discard(self) -> None:
         """Close and delete the file."""
-        self._given_up = True
+        self._aborted = True
         with self._lock:
             if self._descriptor >= 0:
                 with contextlib.suppress(OSError):
@@ -192,8 +201,8 @@ class Partial:
                 self._close()
 
     def close(self) -> None:
-        """Close the file, and keep its data for the next run. An empty file is deleted."""
-        self._given_up = True
+        """Close the file, keeping its data so that the download can be resumed. An empty file is deleted."""
+        self._aborted = True
         with self._lock:
             empty = self._descriptor >= 0 and os.fstat(self._descriptor).st_size == 0
         if empty:
@@ -206,22 +215,25 @@ class Partial:
             os.close(self._descriptor)
             self._descriptor = -1
 
-    def _hash_what_is_there(self) -> None:
+    def _hash_existing_data(self) -> None:
         self._hasher, self.size = blake3(), 0
         os.lseek(self._descriptor, 0, os.SEEK_SET)
         while block := os.read(self._descriptor, CLIENT_BLOCK_BYTES):
             self._hasher.update(block)
             self.size += len(block)
-        self._handed_on = self.size
+        self._writeback_offset = self.size
 
 
 def permissions(mode: int) -> int:
-    """The permissions for a file of this stored mode. Modes of links and folders, and 0, give the usual ones."""
+    """Return the permission bits for a file with this stored mode.
+
+    For 0, and for the mode of a symlink or directory, return the default permissions under the umask.
+    """
     return mode & 0o777 if mode and not (stat.S_ISLNK(mode) or stat.S_ISDIR(mode)) else 0o666 & ~_umask()
 
 
 def set_facts(file: int | Path, *, mode: int, mtime_ns: int) -> None:
-    """Set the stored permissions and time, as far as the file system supports them."""
+    """Set the file's permissions and mtime, as far as the file system supports them."""
     with where_supported():
         os.chmod(file, permissions(mode))
     with where_supported():
@@ -229,7 +241,10 @@ def set_facts(file: int | Path, *, mode: int, mtime_ns: int) -> None:
 
 
 def _lock(descriptor: int) -> bool:
-    """False: the file system has no locks. BlockingIOError: another process has the lock."""
+    """Lock the file exclusively. Returns False if the file system does not support locks.
+
+    Raises BlockingIOError if another process holds the lock.
+    """
     with where_supported():
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         return True
@@ -237,7 +252,10 @@ def _lock(descriptor: int) -> bool:
 
 
 def _open_locked(path: Path) -> tuple[int, bool] | None:
-    """Open and lock `path`, creating it if necessary. None: another process uses it."""
+    """Open and lock `path`, creating it if necessary. Returns None if another process holds the lock.
+
+    Otherwise returns the descriptor and whether it is locked, which is false if the file system has no locks.
+    """
     while True:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         try:
@@ -245,66 +263,66 @@ def _open_locked(path: Path) -> tuple[int, bool] | None:
         except BlockingIOError:
             os.close(descriptor)
             return None
-        facts = os.fstat(descriptor)
+        file_stat = os.fstat(descriptor)
         with contextlib.suppress(FileNotFoundError):
-            if os.path.samestat(facts, path.lstat()):
-                if facts.st_nlink <= 1:  # some file systems always report 0
+            if os.path.samestat(file_stat, path.lstat()):
+                if file_stat.st_nlink <= 1:  # some file systems always report 0
                     return descriptor, locked
-                path.unlink()  # after a crash between link and unlink, this is also the finished file
-        os.close(descriptor)  # its owner renamed or deleted it before it was locked here
+                path.unlink()  # a crash between link and unlink left this as a hard link to the finished file
+        os.close(descriptor)  # the file was renamed or deleted before we got the lock; try again
 
 
 class Afterwards:
-    """Syncs folders after files were renamed, at once or for many files together, and deletes their old temporary
-    files.
+    """Cleanup after downloads: fsyncs the directories of new files and deletes their leftover temporary files.
 
-    Each folder is searched for old temporary files once.
+    Directories are fsynced either after each file or once for many files. Each directory is scanned for leftover
+    temporary files only once.
     """
 
     def __init__(self, *, together: bool = False) -> None:
-        """`together`: only `settle` syncs folders."""
-        self._together = together
+        """Create the helper. With `together`, directories are not fsynced until `settle` is called."""
+        self._defer_fsync = together
         self._unsynced: set[str] = set()
-        self._found: dict[str, dict[str, list[str]]] = {}
+        self._leftovers: dict[str, dict[str, list[str]]] = {}
         self._lock = threading.Lock()
 
     def named(self, target: StrPath) -> None:
-        """`target` was just created."""
+        """Handle a newly created `target`: fsync its directory, now or in `settle`, and delete its temporary files."""
         self.named_in(*place_of(target))
 
     def named_in(self, folder: str, name: str) -> None:
-        """The file `name` was just created in `folder`."""
-        if self._together:
+        """Handle the newly created file `name` in the directory `folder`, like `named`."""
+        if self._defer_fsync:
             self._unsynced.add(folder)
         else:
-            _sync_folder(folder)
+            _fsync_directory(folder)
         self._clear(folder, name)
 
     def settle(self) -> None:
-        """Sync all folders."""
+        """Fsync all directories in which files were created since the last call."""
         while self._unsynced:
-            _sync_folder(self._unsynced.pop())
+            _fsync_directory(self._unsynced.pop())
 
     def search(self, folder: str) -> None:
-        """Look for old temporary files now, before new ones are created there."""
+        """Scan the directory for leftover temporary files now, before new ones are created in it."""
         with self._lock:
-            if folder not in self._found:
-                self._found[folder] = _partial_files(folder)
+            if folder not in self._leftovers:
+                self._leftovers[folder] = _partial_files(folder)
 
     def clear(self, target: StrPath) -> None:
-        """Delete unused temporary files of `target`, which exists."""
+        """Delete the leftover temporary files of the existing file `target`, unless they are in use."""
         self._clear(*place_of(target))
 
     def _clear(self, folder: str, name: str) -> None:
         self.search(folder)
-        if left := self._found[folder]:
-            for old in left.pop(_mark(name), ()):
+        if left := self._leftovers[folder]:
+            for old in left.pop(_name_hash(name), ()):
                 with contextlib.suppress(OSError):
                     _remove_unused(Path(folder, old))
 
 
 def _partial_files(folder: str) -> dict[str, list[str]]:
-    """The names of the temporary files in `folder`, by the mark of their target."""
+    """Return the names of the temporary files in a directory, grouped by the hash of their target's name."""
     found: dict[str, list[str]] = {}
     with contextlib.suppress(OSError), os.scandir(folder) as entries:
         for entry in entries:
@@ -314,7 +332,7 @@ def _partial_files(folder: str) -> dict[str, list[str]]:
 
 
 def _remove_unused(path: Path) -> None:
-    if path.is_symlink():  # left by an interrupted replacement of a link
+    if path.is_symlink():  # left behind by an interrupted replacement of a symlink
         path.unlink()
         return
     descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
@@ -331,7 +349,7 @@ def _write_all(descriptor: int, data: memoryview) -> None:
 
 
 def _leave_hole(descriptor: int, end: int) -> bool:
-    """Extend the file to `end` without writing. False: not possible here."""
+    """Extend the file to offset `end` with a hole. Returns False if the file system does not support that."""
     with where_supported():
         if os.fstat(descriptor).st_size < end:
             os.ftruncate(descriptor, end)
@@ -340,13 +358,13 @@ def _leave_hole(descriptor: int, end: int) -> bool:
     return False
 
 
-def _sync_folder(folder: str) -> None:
+def _fsync_directory(folder: str) -> None:
     with where_supported():
         sync_path(folder)
 
 
 def _umask() -> int:
-    """The process's umask. Reading it requires setting it for a moment, except where /proc exists."""
+    """Return the process's umask. Without /proc, the only way to read it is to change it briefly."""
     with contextlib.suppress(OSError, StopIteration, ValueError, IndexError), Path("/proc/self/status").open() as lines:
         return int(next(line for line in lines if line.startswith("Umask:")).split()[1], 8)
     mask = os.umask(0o077)
@@ -355,28 +373,31 @@ def _umask() -> int:
 
 
 @contextlib.contextmanager
-def _ours(target: Path) -> Iterator[None]:
+def _translate_os_errors(target: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         missing = isinstance(error, FileNotFoundError) and not target.parent.exists()
-        text = "its folder does not exist; create it first" if missing else error.strerror or str(error)
+        text = "its directory does not exist; create it first" if missing else error.strerror or str(error)
         raise FileUnusable(str(target), text) from error
 
 
 class Target(NamedTuple):
-    """Where data is written, after following links. `special`: into a device or fifo, instead of replacing it."""
+    """The path that a download writes to, after resolving symlinks.
+
+    `special` is true for a device or fifo, which is written into instead of being replaced.
+    """
 
     path: Path
     special: bool
 
 
 def resolve_target(path: Path, *, follow: bool = True) -> Target:
-    """The target for `path`. FileUnusable: it is a folder.
+    """Resolve `path` to the file that a download would write. Raises FileUnusable if it is a directory.
 
-    Without `follow`, a symbolic link is itself the target, unless it leads to a device or fifo.
+    With `follow=False`, a symlink is itself the target, unless it points to a device or fifo.
     """
-    with _ours(path):
+    with _translate_os_errors(path):
         real = Path(os.path.realpath(path))
         if not follow and path.is_symlink() and (real.is_file() or real.is_dir() or not real.exists()):
             return Target(Path(os.path.realpath(path.parent)) / path.name, special=False)
@@ -385,27 +406,30 @@ def resolve_target(path: Path, *, follow: bool = True) -> Target:
         except FileNotFoundError:
             return Target(real, special=False)
         if stat.S_ISDIR(mode):
-            raise FileUnusable(str(path), "is a folder; name the file to write")
+            raise FileUnusable(str(path), "is a directory; name the file to write")
         return Target(real, special=not stat.S_ISREG(mode))
 
 
-_NO_LINKS = frozenset(
+_NO_HARD_LINKS = frozenset(
     (errno.EPERM, errno.EACCES, errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL, errno.EMLINK, errno.EXDEV)
 )
 
 
 class Spot:
-    """The name that one file will get. All methods block: call them in a thread."""
+    """The final name of a downloaded file, and the rename to it. All methods do blocking I/O."""
 
-    def __init__(self, path: Path, further: Iterator[Path] | None, afterwards: Afterwards | None = None) -> None:
+    def __init__(self, path: Path, alternatives: Iterator[Path] | None, afterwards: Afterwards | None = None) -> None:
         self.path, self.afterwards = path, afterwards
         self.replaced = False
         self.replaces: os.stat_result | None = None
-        self._further = further
+        self._alternatives = alternatives
 
     @classmethod
     def choose(cls, target: Path, place: Place, afterwards: Afterwards | None = None) -> Spot:
-        """The target, or the first free name. FileThere: there is none."""
+        """Choose the name according to `place.if_exists`: `target` itself, or the first free numbered name.
+
+        Raises FileThere if the target exists and may be neither replaced nor numbered.
+        """
         if place.if_exists is IfExists.REPLACE:
             spot = cls(target, None, afterwards)
             spot.replaces = place.replaces
@@ -417,28 +441,34 @@ class Spot:
         raise FileThere(str(target))
 
     def put(self, source: Path) -> Path:
-        """Rename the complete file `source`, and return its new name. FileThere: the name was taken meanwhile."""
-        if self._further is None:
+        """Rename the finished file `source` to its final name, and return that name.
+
+        Raises FileThere if the name was taken, or the file to be replaced was modified, during the download.
+        """
+        if self._alternatives is None:
             self.replaced = os.path.lexists(self.path)
             if not self.replaced or self.replaces is None:
                 return source.replace(self.path)
             if not is_untouched(self.path, self.replaces):
-                raise FileThere(str(self.path), "it was changed meanwhile")
+                raise FileThere(str(self.path), "it was modified during the download")
             if not exchange(source, self.path):
                 return source.replace(self.path)
-            if not looks_untouched(source, self.replaces):  # somebody has saved it at this moment
+            if not looks_untouched(source, self.replaces):  # another program saved the file just before the swap
                 exchange(source, self.path)
-                raise FileThere(str(self.path), "it was changed meanwhile")
+                raise FileThere(str(self.path), "it was modified during the download")
             source.unlink()
             return self.path
-        for name in itertools.chain((self.path,), self._further):
+        for name in itertools.chain((self.path,), self._alternatives):
             if put_new(source, name):
                 return name
         raise FileThere(str(self.path))
 
 
 def is_untouched(path: Path, before: os.stat_result) -> bool:
-    """Whether this is still the same file or link, and nobody has changed it, not even with its old date."""
+    """Return whether `path` is still the same file or symlink as in `before`, and unmodified.
+
+    The ctime is compared too, which detects a modification that restored the old mtime.
+    """
     with contextlib.suppress(OSError):
         now = path.lstat()
         times = (now.st_mtime_ns, now.st_ctime_ns) == (before.st_mtime_ns, before.st_ctime_ns)
@@ -447,19 +477,19 @@ def is_untouched(path: Path, before: os.stat_result) -> bool:
 
 
 def numbered(path: Path) -> Iterator[Path]:
-    """`path`, then "name-2.ext", "name-3.ext" and so on."""
+    """Yield `path`, then "name-2.ext", "name-3.ext" and so on."""
     yield path
     for number in itertools.count(2):
         yield path.with_name(f"{path.stem}-{number}{path.suffix}")
 
 
 def has_content(path: Path, entry: KeyEntry) -> bool:
-    """Whether the file at `path` has the content of this version. Links are followed. Reads the complete file."""
+    """Return whether the file at `path` has this version's content. Follows symlinks, and reads the whole file."""
     with contextlib.suppress(OSError):
-        facts = path.stat()
-        if not stat.S_ISREG(facts.st_mode) or facts.st_size != entry.size:
+        file_stat = path.stat()
+        if not stat.S_ISREG(file_stat.st_mode) or file_stat.st_size != entry.size:
             return False
-        with _open_to_read(path, facts.st_mode) as file:
+        with _open_to_read(path, file_stat.st_mode) as file:
             hasher = blake3()
             while block := file.read(CLIENT_BLOCK_BYTES):
                 hasher.update(block)
@@ -468,7 +498,7 @@ def has_content(path: Path, entry: KeyEntry) -> bool:
 
 
 def _open_to_read(path: Path, mode: int) -> FileIO:
-    """Open a file that may have been stored without permission to read it."""
+    """Open a file for reading, temporarily adding the owner's read permission if the file lacks it."""
     try:
         return path.open("rb", buffering=0)
     except PermissionError:
@@ -480,7 +510,7 @@ def _open_to_read(path: Path, mode: int) -> FileIO:
 
 
 def has_facts(path: Path, entry: KeyEntry) -> bool:
-    """Whether the file has the version's permissions and date."""
+    """Return whether the file has the version's permissions and mtime."""
     with contextlib.suppress(OSError):
         facts = path.stat()
         same_mode = not entry.mode or stat.S_IMODE(facts.st_mode) == permissions(entry.mode)
@@ -489,33 +519,37 @@ def has_facts(path: Path, entry: KeyEntry) -> bool:
 
 
 def put_new(source: StrPath, target: StrPath) -> bool:
-    """Rename a file without replacing another one. False: the name is taken. OSError.
+    """Rename a file without replacing an existing one. Returns False if the name is taken; other errors raise OSError.
 
-    Another program may create the file during a transfer, so checking first is not enough. A hard link fails if the
-    name exists. File systems without hard links (exFAT, some network file systems) get an empty file created with
-    O_EXCL, which the rename replaces.
+    Another program may create the target during a download, so checking first is not enough. Instead this creates a
+    hard link, which fails if the name exists. On file systems without hard links (exFAT, some network file systems), it
+    claims the name by creating an empty file with O_EXCL, and renames over that.
     """
     try:
         os.link(source, target)
     except FileExistsError:
-        if not _same(source, target):  # otherwise a file server has repeated a successful call
+        # If they are the same file, a network file system retried a call that had succeeded
+        if not _same_file(source, target):
             return False
     except OSError as error:
-        if error.errno not in _NO_LINKS:
+        if error.errno not in _NO_HARD_LINKS:
             raise
         return _claim(source, target)
     os.unlink(source)
     return True
 
 
-def _same(one: StrPath, other: StrPath) -> bool:
+def _same_file(one: StrPath, other: StrPath) -> bool:
     with contextlib.suppress(OSError):
         return os.path.samestat(os.lstat(one), os.lstat(other))
     return False
 
 
 def _claim(source: StrPath, target: StrPath) -> bool:
-    """Create an empty file with this name, then replace it, if it is still empty."""
+    """Claim `target` by creating an empty file, then rename `source` over it if it is still empty.
+
+    Returns False if the name is taken, or if another program wrote to the empty file.
+    """
     try:
         descriptor = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
     except FileExistsError:
@@ -536,56 +570,56 @@ def _claim(source: StrPath, target: StrPath) -> bool:
 
 def _still_empty(descriptor: int, target: StrPath) -> bool:
     with contextlib.suppress(FileNotFoundError):
-        there = os.lstat(target)
-        return os.path.samestat(os.fstat(descriptor), there) and there.st_size == 0
+        current = os.lstat(target)
+        return os.path.samestat(os.fstat(descriptor), current) and current.st_size == 0
     return False
 
 
-_REFUSED = re.compile(r'[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]|[. ]$')
-_SHORT_BYTES = 143  # the longest names in eCryptfs; 255 elsewhere
-_KEPT_BYTES = 100
+_UNPORTABLE = re.compile(r'[\x00-\x1f\x7f"*:<>?\\|\ud800-\udfff]|[. ]$')
+_PORTABLE_NAME_BYTES = 143  # the maximum name length in eCryptfs; elsewhere it is 255
+_STEM_BYTES_MAX = 100
 _ENDING_MAX = 10
-NO_SUCH_NAME = frozenset((errno.ENAMETOOLONG, errno.EILSEQ, errno.EINVAL, errno.ENOENT))  # the folder exists
+NO_SUCH_NAME = frozenset((errno.ENAMETOOLONG, errno.EILSEQ, errno.EINVAL, errno.ENOENT))  # if the parent exists
 
 
 def other_name(name: str) -> str:
-    """A name that every file system supports, made of `name` and its hash. Each run creates the same one."""
-    stem, dot, ending = _REFUSED.sub("_", name).rpartition(".")
+    """Return a substitute for `name` that every file system supports. It is deterministic and includes a hash."""
+    stem, dot, ending = _UNPORTABLE.sub("_", name).rpartition(".")
     if not stem or len(ending) > _ENDING_MAX:
         stem, dot, ending = stem + dot + ending, "", ""
-    stem = stem.encode("utf-8")[:_KEPT_BYTES].decode("utf-8", "ignore")
+    stem = stem.encode("utf-8")[:_STEM_BYTES_MAX].decode("utf-8", "ignore")
     return f"{stem}~{blake3(os.fsencode(name)).hexdigest()[:8]}{dot}{ending}"
 
 
 def is_plain_name(name: str) -> bool:
-    """Whether every file system supports this name."""
-    return name.isascii() and len(name) <= _SHORT_BYTES and not _REFUSED.search(name)
+    """Return whether every file system supports this name."""
+    return name.isascii() and len(name) <= _PORTABLE_NAME_BYTES and not _UNPORTABLE.search(name)
 
 
 class PossibleNames:
-    """Finds names that the file system supports. All methods block: call them in a thread.
+    """Maps file names to names that the local file system supports. All methods do blocking I/O.
 
-    FAT, exFAT and NTFS refuse some characters, other file systems refuse invalid UTF-8 or long names, and many do not
-    distinguish upper and lower case. Files with such names get another name instead of being lost.
+    FAT, exFAT and NTFS reject some characters, other file systems reject invalid UTF-8 or long names, and many are
+    case-insensitive. An affected file gets a substitute name instead of being lost.
     """
 
     def __init__(self) -> None:
-        self.alike: dict[Path, Path] = {}  # files and folders that have a name in another Unicode form (`DiskForms`)
-        self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())  # the last listed folder
+        self.alike: dict[Path, Path] = {}  # paths that exist on disk in another Unicode normal form (`DiskForms`)
+        self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())  # caches the last directory listing
 
     def of(self, path: Path) -> Path:
-        """`path`, or another name beside it if the file system does not support it or takes it for another file's."""
+        """Return `path`, or a substitute if the file system rejects its name or confuses it with another file's."""
         if path in self.alike:
             return self.alike[path]
         if os.path.lexists(path):
             possible = self.is_own(path)
         else:
-            odd = _REFUSED.search(path.name) or len(os.fsencode(path.name)) > _SHORT_BYTES
-            possible = not odd or self._can_be(path)
+            odd = _UNPORTABLE.search(path.name) or len(os.fsencode(path.name)) > _PORTABLE_NAME_BYTES
+            possible = not odd or self._can_create(path)
         return path if possible else path.with_name(other_name(path.name))
 
     def is_own(self, path: Path) -> bool:
-        """Whether no file is found by this name, or one that has exactly this name."""
+        """Return False if `path` resolves to a file whose name differs in case, on a case-insensitive file system."""
         variant = path.with_name(path.name.swapcase())
         if variant == path or not os.path.lexists(variant):  # case-sensitive
             return True
@@ -598,8 +632,11 @@ class PossibleNames:
             self._listed = path.parent, names
         return one_spelling(path.name) in names
 
-    def _can_be(self, path: Path) -> bool:
-        """Try an unusual name that does not exist yet."""
+    def _can_create(self, path: Path) -> bool:
+        """Return whether the file system supports this unusual name, by briefly creating a file with it.
+
+        Returns False without trying if a file with the substitute name already exists.
+        """
         if os.path.lexists(path.with_name(other_name(path.name))):
             return False
         try:
@@ -614,16 +651,22 @@ class PossibleNames:
 
 
 class SameContent(NamedTuple):
-    """A file with the content of another one that is to be created. `facts`: when it was compared."""
+    """A local file that already has the content of a file to be downloaded, and can be renamed or copied instead.
+
+    `file_stat` is its metadata at the time when it was compared.
+    """
 
     path: Path
     content: str  # its BLAKE3 hash
     facts: os.stat_result
-    moves: bool  # it is renamed, otherwise copied
+    moves: bool  # rename it rather than copy it
 
 
 def take_over(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afterwards) -> bool:
-    """Create `target` from a file on this disk. Blocks. False: that file has changed, or the name was taken."""
+    """Create `target` by renaming or copying a local file with the same content. Does blocking I/O.
+
+    Returns False if that file has changed, the name is taken, or an I/O error occurs.
+    """
     if not is_untouched(same.path, same.facts):
         return False
     with contextlib.suppress(OSError, FileUnusable, IntegrityError):
@@ -652,7 +695,7 @@ def _copy(same: SameContent, target: Path, entry: KeyEntry, afterwards: Afterwar
 
 
 class Arrived(NamedTuple):
-    """A complete file for `path`, where nothing exists yet."""
+    """A file that was downloaded into memory and is to be written to `path`, which does not exist yet."""
 
     entry: KeyEntry
     path: Path
@@ -660,10 +703,11 @@ class Arrived(NamedTuple):
 
 
 def write_together(files: Sequence[Arrived], afterwards: Afterwards) -> list[bool]:
-    """Write files, sync them together, and rename them. Blocks.
+    """Write a batch of files under temporary names, fsync them together, and rename them. Does blocking I/O.
 
-    False: this file was not created, because its name was taken meanwhile or because of an error; retrieving it alone
-    reports the reason. After a crash, the next run deletes the temporary files.
+    Returns for each file whether it was created. False means that its name was taken in the meantime or an error
+    occurred; downloading that file individually reports the reason. After a crash, the next download deletes the
+    temporary files.
     """
     places = [place_of(file.path) for file in files]
     for folder in {folder for folder, _ in places}:
@@ -680,13 +724,13 @@ def write_together(files: Sequence[Arrived], afterwards: Afterwards) -> list[boo
             _remove(path)
         return [False] * len(files)
     return [
-        path is not None and _name(path, file.path, place, afterwards)
+        path is not None and _rename_new(path, file.path, place, afterwards)
         for path, file, place in zip(written, files, places, strict=True)
     ]
 
 
 def _write(file: Arrived, path: str) -> str | None:
-    """Create the temporary file `path`. None: it was not possible."""
+    """Write `file` to the temporary file `path` and return the path. Returns None if that fails."""
     with contextlib.suppress(OSError):
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
@@ -696,7 +740,7 @@ def _write(file: Arrived, path: str) -> str | None:
                 if not (zeros and _leave_hole(descriptor, end)):
                     _write_all(descriptor, part)
             set_facts(descriptor, mode=file.entry.mode, mtime_ns=file.entry.mtime_ns)
-            if end >= _BEGUN_BYTES:
+            if end >= _EARLY_WRITEBACK_BYTES:
                 begin_to_sync(descriptor)
         finally:
             os.close(descriptor)
@@ -705,7 +749,7 @@ def _write(file: Arrived, path: str) -> str | None:
     return None
 
 
-def _name(path: str, target: Path, place: tuple[str, str], afterwards: Afterwards) -> bool:
+def _rename_new(path: str, target: Path, place: tuple[str, str], afterwards: Afterwards) -> bool:
     with contextlib.suppress(OSError):
         if put_new(path, target):
             afterwards.named_in(*place)

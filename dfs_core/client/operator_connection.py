@@ -1,8 +1,8 @@
-"""Connecting as an operator: TLS with the operator's certificate, to a node of the member list.
+"""Connect to a node as an operator, over TLS with the operator's certificate.
 
-`dfs-core join` creates the folder with an operator's invitation. A node whose key is not in its member list is refused
-before anything is sent. After each connection, the operator requests a newer list and stores it. An operator who
-reaches only removed members can be deceived (docs/crypto.md).
+`dfs-core join` creates the operator directory from an operator's invitation. The directory includes a member list, and
+a node whose key is not in that list is rejected before anything is sent. After each connection the client requests a
+newer list and saves it. An operator who can reach only removed members can be deceived by them (docs/crypto.md).
 """
 
 from __future__ import annotations
@@ -33,27 +33,31 @@ NODE_ROLES = ("full", "vault")
 
 
 class Operator:
-    """An operator's folder. `dial` opens links, which the caller closes."""
+    """An operator's identity and member list, loaded from the operator directory.
+
+    `dial` opens connections, which the caller must close.
+    """
 
     def __init__(self, folder: Path, identity: Identity, record: OperatorRecord) -> None:
-        self._folder, self._identity, self._record = folder, identity, record
+        self._directory, self._identity, self._record = folder, identity, record
 
     @classmethod
     def load(cls, folder: Path) -> Operator:
-        """Read the folder. Blocks. ConfigError: it is not an operator's folder, is damaged, or other users can read its
-        key.
+        """Load an operator directory. Does blocking I/O.
+
+        Raises ConfigError if it is not an operator directory, is damaged, or has a key that other users can read.
         """
         key = folder / IDENTITY_PATH
         try:
             record = decode_operator((folder / OPERATOR_NAME).read_bytes())
             with key.open("rb") as file:
                 if stat.S_IMODE(os.fstat(file.fileno()).st_mode) & 0o077:
-                    raise ConfigError(f"{key} may be read by other users: run 'chmod 600 {key}'")
+                    raise ConfigError(f"{key} is readable by other users: run 'chmod 600 {key}'")
                 return cls(folder, Identity.from_pem(file.read()), record)
         except OSError as error:
             raise ConfigError(
-                f"{folder} is not an operator's folder ({error.strerror or error}): make one with 'dfs-core join'"
-                " and a line from 'dfs-core invite --role operator'"
+                f"{folder} is not an operator directory ({error.strerror or error}): create one with 'dfs-core join'"
+                " and an invitation from 'dfs-core invite --role operator'"
             ) from error
 
     @property
@@ -62,7 +66,7 @@ class Operator:
         return self._record.members
 
     def addresses(self) -> list[str]:
-        """The known addresses of nodes, best first."""
+        """Return the known addresses of the cluster's nodes, in the order in which to try them."""
         listed = [
             address
             for member in self.members.members
@@ -72,10 +76,11 @@ class Operator:
         return list(dict.fromkeys((*self._record.addresses, *listed)))
 
     async def dial(self, address: str = "", *, timeout_s: float = 5.0, others: bool = False) -> Link:
-        """Open a link to the first node that answers at `address` (several with commas; empty: all known ones).
+        """Connect to the first node that responds at `address`, a comma-separated list of HOST:PORT.
 
-        `others`: after these, try all known ones. PeerUnreachable: nobody answers. NotAdmitted: it is not a member, or
-        does not know this operator. InvalidInput: an address is not HOST:PORT.
+        If `address` is empty, all known addresses are tried; with `others`, they are tried after the given ones. Raises
+        PeerUnreachable if no node responds, NotAdmitted if the node is not a member or does not know this operator, and
+        InvalidInput if an address is not HOST:PORT.
         """
         named = address.replace(",", " ").split()
         for each in named:
@@ -87,11 +92,11 @@ class Operator:
             try:
                 return await self._dial(each, timeout_s)
             except PeerUnreachable as error:
-                failure = _as_met_by_an_operator(each, error)
+                failure = _operator_error(each, error)
                 return None
 
-        wanted = dict.fromkeys((*named, *(self.addresses() if others or not named else ())))
-        link = await first_link(partial(dial, each) for each in wanted)
+        candidates = dict.fromkeys((*named, *(self.addresses() if others or not named else ())))
+        link = await first_link(partial(dial, each) for each in candidates)
         if link is None:
             raise failure
         await self._refresh(link, timeout_s)
@@ -112,7 +117,7 @@ class Operator:
             hello=hello,
             role=self._role,
             timeout_s=timeout_s,
-            timing=Timing(stall_s=None),  # users may pause at a terminal
+            timing=Timing(stall_s=None),  # no stall timeout: a user may pause the output in a terminal
         )
 
     def _role(self, node: NodeId) -> str | None:
@@ -122,27 +127,27 @@ class Operator:
         return None
 
     async def _refresh(self, link: Link, timeout_s: float) -> None:
-        """Store a newer member list. If this fails, the next connection tries again."""
+        """Fetch the node's member list and save it if it is newer. After an error, the next connection tries again."""
         with contextlib.suppress(DfsError):
             known = await link.call(AskMembers(self.members.revision), timeout_s=timeout_s)
             if isinstance(known, MembersKnown) and known.members and known.revision > self.members.revision:
                 self._record = OperatorRecord(self._record.cluster, known, self._record.addresses)
-                await asyncio.to_thread(self._keep)
+                await asyncio.to_thread(self._save_record)
 
-    def _keep(self) -> None:
-        temporary = self._folder / f"{OPERATOR_NAME}.{os.getpid()}.new"
+    def _save_record(self) -> None:
+        temporary = self._directory / f"{OPERATOR_NAME}.{os.getpid()}.new"
         with contextlib.suppress(OSError):
             temporary.write_bytes(encode_operator(self._record))
-            temporary.replace(self._folder / OPERATOR_NAME)
+            temporary.replace(self._directory / OPERATOR_NAME)
 
 
-def _as_met_by_an_operator(address: str, error: PeerUnreachable) -> PeerUnreachable:
-    """The error with the dialled address, in words for an operator."""
+def _operator_error(address: str, error: PeerUnreachable) -> PeerUnreachable:
+    """Reword a connection error for an operator, naming the address that was dialled."""
     if isinstance(error.__cause__, ssl.SSLCertVerificationError):
         return NotAdmitted(address, "the node belongs to another cluster, or this operator's member list is too old")
     _, refused, why = error.reason.partition(REFUSED)
     if refused:
-        return NotAdmitted(address, f"this operator is refused: {why.partition(';')[0]}")
+        return NotAdmitted(address, f"the node rejected this operator: {why.partition(';')[0]}")
     if isinstance(error, NotAdmitted):
-        return NotAdmitted(address, "it ended the link after the handshake; it may not know this operator")
+        return NotAdmitted(address, "the node disconnected after the handshake; it may not know this operator")
     return PeerUnreachable(address, error.reason)

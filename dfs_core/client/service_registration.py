@@ -1,4 +1,7 @@
-"""Lets the nodes list what a client does for a long time: gateways and synchronised folders."""
+"""Register long-running client services (S3 gateways and synced folders) with a node, so that it can list them.
+
+A registration lasts only as long as its request is open, so it must be renewed after the connection is lost.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +17,12 @@ from dfs_core.client.client import Client
 from dfs_core.encoding.control_messages import WatchedFolder
 from dfs_core.errors import DfsError
 
-AGAIN_S = 5.0  # after the node was lost
-GATHER_S = 1.0  # for changes that come together
+AGAIN_S = 5.0  # delay before registering again after the connection was lost
+COALESCE_S = 1.0  # delay that coalesces changes made in quick succession
 
 
 async def keep_announced(announce: Callable[[], Awaitable[None]]) -> NoReturn:
-    """Repeat an announcement of `Client` after each loss of the node, until cancelled."""
+    """Keep a service registered until cancelled, by calling `announce` again whenever it ends or fails."""
     while True:
         with contextlib.suppress(DfsError):
             await announce()
@@ -27,27 +30,27 @@ async def keep_announced(announce: Callable[[], Awaitable[None]]) -> NoReturn:
 
 
 class FolderAnnouncement:
-    """Announces a synchronised folder, and its last change or problem as soon as `tell` is called."""
+    """Keeps a synced folder registered with the node, and reports its latest change or problem after `update`."""
 
     def __init__(self, client: Client, folder: WatchedFolder) -> None:
         self._client, self._folder = client, folder
-        self._news = asyncio.Event()
+        self._changed = asyncio.Event()
 
     def tell(self, **changes: Any) -> None:
-        """Change fields of the announced `WatchedFolder`."""
+        """Change fields of the registered `WatchedFolder`. `run` sends the new values to the node."""
         folder = msgspec.structs.replace(self._folder, **changes)
         if folder != self._folder:
             self._folder = folder
-            self._news.set()
+            self._changed.set()
 
     async def run(self) -> NoReturn:
-        """Announce until cancelled."""
+        """Keep the folder registered until cancelled, registering it again after each update."""
         while True:
-            self._news.clear()
+            self._changed.clear()
             task = asyncio.create_task(keep_announced(partial(self._client.announce_folder, self._folder)))
             try:
-                await self._news.wait()
-                await asyncio.sleep(GATHER_S)
+                await self._changed.wait()
+                await asyncio.sleep(COALESCE_S)
             finally:
                 task.cancel()
                 await asyncio.gather(task, return_exceptions=True)

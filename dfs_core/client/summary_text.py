@@ -1,4 +1,4 @@
-"""What changes do, and what a verification found, as the command line and the dashboard say it."""
+"""Texts that the command line and the dashboard share: the effects of a change, and the results of a verification."""
 
 from __future__ import annotations
 
@@ -12,37 +12,37 @@ if TYPE_CHECKING:
     from dfs_core.encoding.admin_messages import KeyVerified, LayoutPreviewed
     from dfs_core.encoding.space_messages import FolderCopies
 
-Gravity = Literal["", "dim", "good", "warn", "bad"]
+Severity = Literal["", "dim", "good", "warn", "bad"]
 
 
 class Effect(NamedTuple):
-    """One effect of a change."""
+    """One line in the preview of a layout change: a label, a description and a severity."""
 
     name: str
     text: str
-    gravity: Gravity = ""
+    gravity: Severity = ""
 
 
 def effects_of(found: LayoutPreviewed) -> list[Effect]:
-    """The effects on the whole cluster. The first one is what moves."""
+    """Describe the cluster-wide effects of a previewed layout change. The first effect is the data to be moved."""
     about = "" if found.exact else "about "
     moves = f"{about}{counted(found.moved_chunks, 'copy')} of chunks, {format_size(found.moved_bytes)}"
     effects = [Effect("moves", moves)]
     if found.copies_before != found.copies_after:
         effects.append(Effect("copies", f"{found.copies_after} (before: {found.copies_before})", "warn"))
     storing = found.storing_after
-    if storing < 0:  # an older node does not tell: count the nodes with bytes, unless nothing is stored
+    if storing < 0:  # older nodes do not report this: count the nodes that would hold data (0 in an empty cluster)
         storing = sum(share.after > 0 for share in found.nodes)
     too_few = 0 < storing < found.copies_after
     if too_few:
-        few = f"only {storing} of each chunk possible, {found.copies_after} wanted: add a node first"
+        few = f"only {storing} of {found.copies_after} copies per chunk possible: add a node first"
         effects.append(Effect("copies", few, "warn"))
     effects.append(Effect("fits", f"{format_size(found.usable_after)} (before: {format_size(found.usable_before)})"))
     risk = f"{about}{counted(found.at_risk_chunks, 'chunk')} with too few copies until new ones are made"
     if found.at_risk_chunks:
         effects.append(Effect("at risk", risk, "warn"))
     elif found.lost_chunks:
-        pass  # said below
+        pass  # reported below
     elif too_few:
         effects.append(Effect("at risk", "nothing: no file becomes unreadable"))
     else:
@@ -54,7 +54,7 @@ def effects_of(found: LayoutPreviewed) -> list[Effect]:
 
 
 def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[Effect]:
-    """The nodes that would store more or less, sorted. `named` returns the name of a node."""
+    """Describe each node that would store more or less data, sorted by name. `named` maps a node id to its name."""
     return sorted(
         Effect(named(share.node), f"{format_size(share.after)} (before: {format_size(share.before)})", "dim")
         for share in found.nodes
@@ -62,11 +62,11 @@ def changed_shares(found: LayoutPreviewed, named: Callable[[str], str]) -> list[
     )
 
 
-def verified_words(found: KeyVerified) -> tuple[str, Gravity]:
-    """The result of a verification."""
+def verified_words(found: KeyVerified) -> tuple[str, Severity]:
+    """Return a one-line summary of a key's verification, and its severity."""
     if not found.chunks:
-        return "kept in the catalog, on every full node", ""
-    counts = ((found.damaged, "damaged"), (found.missing, "missing"), (found.unreachable, "out of reach"))
+        return "stored in the catalog, on every full node", ""
+    counts = ((found.damaged, "damaged"), (found.missing, "missing"), (found.unreachable, "unreachable"))
     bad = "".join(f", {count:,} {word}" for count, word in counts if count)
     lost = f"; {counted(found.lost, 'chunk')} without a reachable good copy" if found.lost else ""
     text = f"{counted(found.good, 'good copy')} of {counted(found.chunks, 'chunk')}{bad}{lost}"
@@ -74,18 +74,21 @@ def verified_words(found: KeyVerified) -> tuple[str, Gravity]:
 
 
 def survival(copies: int) -> str:
-    """Which loss files with so many copies survive."""
-    survive = {1: "they are lost with a disk", 2: "they survive the loss of one node"}
-    return survive.get(copies, f"they survive the loss of {copies - 1} nodes")
+    """Describe which failures files with this number of copies survive."""
+    survive = {1: "a disk failure loses files", 2: "files survive the loss of one node"}
+    return survive.get(copies, f"files survive the loss of {copies - 1} nodes")
 
 
 def few_nodes(nodes: int) -> str:
-    """Why there cannot be more copies."""
+    """Return the phrase "only N nodes keep copies", which explains why more copies are not possible."""
     return f"only {counted(nodes, 'node')} {'keeps' if nodes == 1 else 'keep'} copies"
 
 
 async def change_of_copies(client: Client, path: str, copies: int) -> str:
-    """What another number means for the files of a folder (0: that of the folder above). Empty: nothing changes."""
+    """Describe the effect of setting a folder's number of copies to `copies` (0 inherits the parent's number).
+
+    Returns "" if the folder has no files or the number would not change.
+    """
     now = (await client.copies(path)).folders[0]
     wanted = copies or (await client.copies(now.path.rpartition("/")[0])).folders[0].copies
     if not now.files or wanted == now.copies:
@@ -94,37 +97,38 @@ async def change_of_copies(client: Client, path: str, copies: int) -> str:
 
 
 def effect_of_copies(now: FolderCopies, copies: int, possible: int) -> str:
-    """What another number of copies means for the files of a folder. `possible`: as many as there are nodes for.
+    """Describe how a new number of copies affects a folder's fault tolerance and disk usage.
 
-    Content that other folders share needs no more space for more copies, and keeps those that the others want.
+    `possible` is the number of copies that the cluster has enough nodes for. The sizes are upper bounds: content that
+    is shared with other folders may already have the extra copies, and keeps those that the other folders require.
     """
-    there = min(copies, possible)
-    more = now.bytes * there - now.disk_bytes
-    room = f"take up to {format_size(more)} more" if more > 0 else f"up to {format_size(-more)} become free"
-    room = room if more else "take as much space as now"
-    made = now.disk_bytes // now.bytes if now.bytes else now.copies
-    have = f"{now.path}: {format_size(now.bytes)} have {f'{made} of ' if made < now.copies else ''}"
+    achievable = min(copies, possible)
+    more = now.bytes * achievable - now.disk_bytes
+    space = f"Up to {format_size(more)} more is used" if more > 0 else f"Up to {format_size(-more)} is freed"
+    space = space if more else "Disk usage stays the same"
+    actual = now.disk_bytes // now.bytes if now.bytes else now.copies
+    have = f"{now.path} ({format_size(now.bytes)}) has {f'{actual} of ' if actual < now.copies else ''}"
     have += counted(now.copies, "copy")
-    few = f" they have {there}, as {few_nodes(there)}:" if there < copies else ""
-    return f"{have}. With {copies},{few} {survival(there)}, and {room}."
+    few = f" it gets {achievable}, as {few_nodes(achievable)}:" if achievable < copies else ""
+    return f"{have}. With {copies},{few} {survival(achievable)}. {space}."
 
 
-# What can be deleted to make room (`Freeable.kind`): what is counted, and what is lost with it.
+# For each `Freeable.kind`: the noun to count it in, and what the user loses by deleting it.
 FREEABLE = {
-    "deleted": ("chunk", "nothing, since their files were deleted for good"),
-    "unfinished": ("part", "uploads that have rested for an hour must begin again"),
-    "copies": ("copy", "a node that goes away again may need new copies"),
+    "deleted": ("chunk", "nothing, since their files were permanently deleted"),
+    "unfinished": ("part", "uploads that have been idle for an hour must start again"),
+    "copies": ("copy", "copies must be made again if a node goes offline again"),
     "removed": ("file", "removed files can no longer be restored"),
     "versions": ("version", "files can no longer be restored to an earlier state"),
 }
-HARMLESS = ("deleted", "unfinished", "copies")  # no file and no state of one is lost
+HARMLESS = ("deleted", "unfinished", "copies")  # deleting these loses no file and no version
 
-SYNCHRONISED = {  # `run.Synced.act`: what was done, and what would be done
+SYNCHRONISED = {  # for each `sync_run.Synced.act`: the wording for a real run and for a dry run
     "store": ("stored", "store"),
     "retrieve": ("retrieved", "retrieve"),
     "rename": ("renamed", "rename"),
     "touch": ("set the time and permissions of", "set the time and permissions of"),
-    "remove": ("removed from the store", "remove from the store"),
+    "remove": ("removed from the cluster", "remove from the cluster"),
     "delete": ("deleted", "delete"),
     "conflict": ("kept both versions of", "keep both versions of"),
 }

@@ -1,4 +1,4 @@
-"""Durations and moments as users write them."""
+"""Parse the durations and points in time that users type, as in `--at` and `--since`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ __all__ = ["parse_duration", "parse_moment"]
 
 
 def parse_moment(text: str) -> datetime:
-    """The moment of "2026-12-01 18:00:00" (local time, unless it names a zone), of "2026-12-01" (its beginning) or of
-    "2d" (ago). InvalidInput: it is none of these, or lies in the future.
+    """Parse a point in time: "2026-12-01 18:00:00", "2026-12-01" (midnight) or a duration such as "2d" (ago).
+
+    Times are local unless they include a time zone. Raises InvalidInput if the text has none of these forms, or if the
+    time is in the future.
     """
     now = datetime.now().astimezone()
     try:
@@ -22,7 +24,7 @@ def parse_moment(text: str) -> datetime:
             return now - timedelta(seconds=parse_duration(text.strip()))
         except (InvalidInput, OverflowError):
             raise InvalidInput(
-                f"invalid moment {text!r}: write for example '2026-12-01 18:00:00', 2026-12-01, or 2d for two days ago"
+                f"invalid time {text!r}: write for example '2026-12-01 18:00:00', 2026-12-01, or 2d for two days ago"
             ) from None
     if moment > now:
         raise InvalidInput(f"{text!r} is in the future; it is {now:%Y-%m-%d %H:%M:%S} now")

@@ -1,13 +1,14 @@
-"""Keys for files and folders, and paths for keys.
+"""Map local files and directories to keys and back, and walk directory trees for upload.
 
-A file is stored under its name, below `prefix` if given. The files of a folder get its name and their relative path.
-When retrieved, every key gets a path below the target folder.
+A file is stored under its name, below `prefix` if one is given. The files of a directory are stored under the
+directory's name plus their relative path. On download, every key maps to a path inside the target directory.
 
-Links to files are followed unless they are kept as links. Links to folders inside a tree are not followed, since they
-may lead to a circle or elsewhere. They are reported, as are sockets, fifos and dangling links.
+Symlinks to files are followed unless they are to be stored as symlinks. Symlinks to directories inside a tree are not
+followed, since they may form a loop or lead elsewhere. They are reported as problems, as are sockets, fifos and
+dangling symlinks.
 
-Data of dfs is never stored: node folders, local clusters, operators' keys, the client's record, and temporary files of
-interrupted retrieves. A cluster that stores itself would grow without end.
+The data of dfs itself is never uploaded: data directories of nodes, local clusters, operators' keys, the client's state
+databases, and temporary files of interrupted downloads. A cluster that stored itself would grow without bound.
 """
 
 from __future__ import annotations
@@ -29,91 +30,95 @@ from dfs_core.paths import CLUSTER_NAME
 if TYPE_CHECKING:
     from dfs_core.encoding.control_messages import KeyEntry
 
-FOLDER_MODE = 0o755  # of a folder without an entry
+FOLDER_MODE = 0o755  # the permissions of a folder that has no folder entry
 TIME_MAX_NS = 2**63 - 1
 
 
 class Facts(bytes):
-    """The attributes of a file that are compared, in a sixth of the memory of an os.stat_result."""
+    """The fields of an os.stat_result that change detection compares, packed into a sixth of the memory."""
 
     __slots__ = ()
 
     @classmethod
-    def of(cls, facts: os.stat_result) -> Facts:
-        """Times outside 1677 to 2262 become the nearest in that range, as in the store."""
-        ctime_ns = max(-TIME_MAX_NS, min(facts.st_ctime_ns, TIME_MAX_NS))
-        return cls(_FACTS.pack(facts.st_mode, facts.st_dev, facts.st_ino, facts.st_size, mtime_of(facts), ctime_ns))
+    def of(cls, file_stat: os.stat_result) -> Facts:
+        """Pack a stat result. Times are clamped to the years 1677 to 2262, as they are when a file is stored."""
+        ctime_ns = max(-TIME_MAX_NS, min(file_stat.st_ctime_ns, TIME_MAX_NS))
+        return cls(
+            _PACKED_STAT.pack(
+                file_stat.st_mode, file_stat.st_dev, file_stat.st_ino, file_stat.st_size, mtime_of(file_stat), ctime_ns
+            )
+        )
 
     @property
     def st_mode(self) -> int:
-        return int(_FACTS.unpack(self)[0])
+        return int(_PACKED_STAT.unpack(self)[0])
 
     @property
     def st_dev(self) -> int:
-        return int(_FACTS.unpack(self)[1])
+        return int(_PACKED_STAT.unpack(self)[1])
 
     @property
     def st_ino(self) -> int:
-        return int(_FACTS.unpack(self)[2])
+        return int(_PACKED_STAT.unpack(self)[2])
 
     @property
     def st_size(self) -> int:
-        return int(_FACTS.unpack(self)[3])
+        return int(_PACKED_STAT.unpack(self)[3])
 
     @property
     def st_mtime_ns(self) -> int:
-        return int(_FACTS.unpack(self)[4])
+        return int(_PACKED_STAT.unpack(self)[4])
 
     @property
     def st_ctime_ns(self) -> int:
-        return int(_FACTS.unpack(self)[5])
+        return int(_PACKED_STAT.unpack(self)[5])
 
 
-_FACTS = struct.Struct("<IQQqqq")
+_PACKED_STAT = struct.Struct("<IQQqqq")
 
 
-def mtime_of(facts: os.stat_result) -> int:
-    """The modification time to store, limited to what 64-bit nanoseconds can represent (1677 to 2262)."""
-    return max(-TIME_MAX_NS, min(facts.st_mtime_ns, TIME_MAX_NS))
+def mtime_of(file_stat: os.stat_result) -> int:
+    """Return the mtime to store, clamped to the range of 64-bit nanoseconds (the years 1677 to 2262)."""
+    return max(-TIME_MAX_NS, min(file_stat.st_mtime_ns, TIME_MAX_NS))
 
 
-# The resolution of dates on FAT, HFS+ and ext3, exFAT, some network file systems, and NTFS and SMB.
+# The mtime resolutions of FAT, HFS+ and ext3, exFAT, some network file systems, and NTFS and SMB.
 _TIME_STEPS_NS = (2 * 10**9, 10**9, 10**7, 10**6, 10**3, 100)
 
 
 def has_date(found: Found, entry: KeyEntry) -> bool:
-    """Whether the file has the stored modification time, as far as a file system may have rounded it."""
+    """Return whether the file has the stored mtime, allowing for rounding by the file system."""
     on_disk = found.facts.st_mtime_ns
     apart = abs(entry.mtime_ns - on_disk)
     return not apart or any(on_disk % step == 0 and apart < step for step in _TIME_STEPS_NS)
 
 
-RECORD_FOLDER = "client"  # in `places.home()`
+RECORD_FOLDER = "client"  # in `paths.home()`
 RECORD_NAME = "seen.sqlite"
-AGREED_NAME = "agreed.sqlite"  # `client.agreement`
+AGREED_NAME = "agreed.sqlite"  # `folders.state_db.SyncBase`
 _PARTIAL = re.compile(r"\.([0-9a-f]{16}-)?[0-9a-f]{32}\.dfs-partial")
 
-# Files that identify a folder of dfs, and their first bytes.
-_SIGNS = (
-    ("marker", rb"dfsF\d"),  # a node's data, with its secrets
+# Files that identify a directory as belonging to dfs, each with a pattern for its first bytes.
+_SIGNATURE_FILES = (
+    ("marker", rb"dfsF\d"),  # a node's data directory, with its secrets
     ("operator", rb"dfsO\d"),  # an operator's key
-    (CLUSTER_NAME, rb'\{\s*"format":\s*\d+,\s*"made":\s*\d+,\s*"nodes":'),  # a local cluster: its nodes and their logs
-    (RECORD_NAME, rb"SQLite format 3"),  # what this client has stored
-    (AGREED_NAME, rb"SQLite format 3"),  # what it has synchronised
+    (CLUSTER_NAME, rb'\{\s*"format":\s*\d+,\s*"made":\s*\d+,\s*"nodes":'),  # a local cluster with its nodes and logs
+    (RECORD_NAME, rb"SQLite format 3"),  # the client's stat cache
+    (AGREED_NAME, rb"SQLite format 3"),  # the client's record of the last sync
 )
 
-_UNFINISHED = {"node.lock", "identity", "secrets"}  # a node's folder that is still being created
+_NEW_DATA_DIR_FILES = {"node.lock", "identity", "secrets"}  # a node's data directory that is still being created
 
 
 def belongs_to_dfs(folder: str, names: Collection[str]) -> bool:
-    """Whether `folder`, which contains these names, holds data of dfs."""
-    return _UNFINISHED.issubset(names) or any(
-        name in names and _begins_with(os.path.join(folder, name), beginning) for name, beginning in _SIGNS
+    """Return whether the directory `folder`, whose entries are `names`, holds the data of dfs itself."""
+    return _NEW_DATA_DIR_FILES.issubset(names) or any(
+        name in names and _begins_with(os.path.join(folder, name), beginning) for name, beginning in _SIGNATURE_FILES
     )
 
 
 def is_partial(name: str) -> bool:
-    """Whether this is the name of a temporary file of an interrupted retrieve (`client.writing`)."""
+    """Return whether `name` is the name of a download's temporary file (see `local_writer`)."""
     return _PARTIAL.fullmatch(name) is not None
 
 
@@ -124,14 +129,14 @@ def _begins_with(path: str, beginning: bytes) -> bool:
         return False
     try:
         return re.match(beginning, os.read(descriptor, 64)) is not None
-    except OSError:  # a folder of that name
+    except OSError:  # it is a directory
         return False
     finally:
         os.close(descriptor)
 
 
 class Root(NamedTuple):
-    """A path to store, and the key of the file or folder."""
+    """A local file or directory to upload, and the key to store it under. `folder` is true for a directory."""
 
     path: str
     key: str
@@ -139,21 +144,21 @@ class Root(NamedTuple):
 
 
 class Found(NamedTuple):
-    """A file, link or folder that is stored under `key`, with its attributes when it was found."""
+    """A local file, symlink or directory, with its key. `facts` is its stat result at the time when it was found."""
 
     path: str
     key: str
     facts: os.stat_result
 
 
-_CLOCK_TICK_NS = 100_000_000  # the resolution of file times: two changes within it may have the same time
+_CLOCK_TICK_NS = 100_000_000  # the resolution of file times: two changes within one tick may get the same time
 
 
 def is_unchanged(found: Found, entry: KeyEntry) -> bool:
-    """Whether the file is the stored version, judging by its attributes alone.
+    """Return whether the file matches the stored version, judging only by its metadata.
 
-    Size, modification time and permissions are the same, and the ctime is older than the version. On FAT, exFAT and
-    sshfs this proves nothing, since programs can set the ctime there (`mounts`).
+    Size, mtime and permissions must be equal, and the ctime must be older than the version. On FAT, exFAT and sshfs
+    this proves nothing, because programs can set the ctime there (see `disk.mounts`).
     """
     facts = found.facts
     return (entry.size, entry.mtime_ns, entry.mode) == (
@@ -164,9 +169,10 @@ def is_unchanged(found: Found, entry: KeyEntry) -> bool:
 
 
 class Problem(NamedTuple):
-    """A file that could not be stored or retrieved, and the reason.
+    """A file that could not be uploaded or downloaded, and the reason.
 
-    From `walk`, `key` is the key of the file or folder: what is stored there or below it may still exist on disk.
+    If it comes from `walk`, `key` is the key of the file or directory. Files stored at or below that key may still
+    exist locally, so they must not be treated as deleted.
     """
 
     name: str
@@ -175,18 +181,19 @@ class Problem(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The reason, which always contains the name."""
-        said = str(self.error)
-        return said if self.name in said else f"{self.name}: {said}"
+        """The error message, prefixed with the file's name unless it already contains it."""
+        message = str(self.error)
+        return message if self.name in message else f"{self.name}: {message}"
 
 
 def root_of(
     path: Path | str, *, key: str = "", prefix: str = "", recursive: bool = False, keep_links: bool = False
 ) -> Root:
-    """The key for `path`: `key` itself, or the file's name below `prefix`.
+    """Return the `Root` for uploading `path`. Its key is `key` if given, and otherwise the file's name below `prefix`.
 
-    A link to a folder means that folder; other links are stored as links with `keep_links`. FileUnusable: it does not
-    exist, or is a folder without `recursive`. InvalidInput: the key is invalid.
+    A symlink to a directory stands for that directory; with `keep_links`, other symlinks are stored as symlinks. Raises
+    FileUnusable if the path does not exist, or is a directory and `recursive` is false. Raises InvalidInput if the key
+    is invalid.
     """
     path = os.fspath(path)
     try:
@@ -197,7 +204,7 @@ def root_of(
         mode = stat.S_IFLNK
     folder = stat.S_ISDIR(mode)
     if folder and not recursive:
-        raise FileUnusable(path, "is a folder; store it with -r")
+        raise FileUnusable(path, "is a directory; store it with -r")
     if not key:
         key = _name_of(path)
         if prefix.rstrip("/"):
@@ -207,15 +214,15 @@ def root_of(
 
 def _name_of(path: str) -> str:
     name = Path(path).absolute().name
-    if name == "..":  # only the file system knows its name
+    if name == "..":  # resolve the path to get the directory's real name
         name = os.path.basename(os.path.realpath(path))
     if not name:
-        raise InvalidInput(f"{path}: has no name of its own; give it one with --key")
+        raise InvalidInput(f"{path}: has no name to use as a key; give one with --key")
     return key_part(name)
 
 
 def check_distinct(roots: Root | Iterable[Root]) -> None:
-    """InvalidInput: two roots have the same key, so one would replace the other."""
+    """Raise InvalidInput if two roots have the same key, so that one would replace the other."""
     by_key: dict[str, str] = {}
     for root in several(roots, Root):
         if root.key in by_key:
@@ -227,18 +234,20 @@ def check_distinct(roots: Root | Iterable[Root]) -> None:
 
 
 class Walked(NamedTuple):
-    """Options of `walk`."""
+    """The options of `walk`."""
 
-    keep_links: bool = False  # return links as links (S_ISLNK in their attributes) instead of following them
-    folders: bool = False  # also return folders (S_ISDIR), with the key of their entry
-    left_out: Callable[[str], None] = lambda path: None  # called with each path that belongs to dfs
+    keep_links: bool = False  # yield symlinks themselves (S_ISLNK in `facts`) instead of following them
+    folders: bool = False  # also yield directories (S_ISDIR), with the key of their folder entry
+    left_out: Callable[[str], None] = lambda path: None  # called for each path skipped as dfs's own data
     excluded: Excluded = Excluded()
-    passed_over: Callable[[str], None] = lambda path: None  # called with each file or folder that a pattern excludes
-    gone: Callable[[str], None] = lambda path: None  # called with each one that was removed or renamed meanwhile
+    passed_over: Callable[[str], None] = lambda path: None  # called for each path that a pattern excludes
+    gone: Callable[[str], None] = lambda path: None  # called for each path that vanished during the walk
 
 
 class _Entry(NamedTuple):
-    """Something in a folder. `order` sorts a folder as its name with a slash, as in its keys."""
+    """A directory entry. `order` is its sort key: the name, plus a slash for a directory, so that it sorts like
+    keys.
+    """
 
     order: bytes
     path: str
@@ -252,16 +261,16 @@ def walk(
     how: Walked = Walked(),  # noqa: B008 - immutable
     rules: Rules | None = None,
 ) -> Iterator[Found | Problem]:
-    """Every file of `root`, sorted by key (UTF-8 bytes), and a Problem for everything that cannot be stored. Blocks.
+    """Yield every file under `root` in key order (UTF-8 bytes), and a Problem for each that cannot be stored.
 
-    `rules`: those of the folder that contains `root`, if that is a part of a larger tree.
+    If `root` is part of a larger tree, `rules` are the exclude rules of its parent directory. Does blocking I/O.
     """
     if not root.folder:
         yield look(root.path, root.key, how)
         return
     rules = Rules.of(root.path, how.excluded) if rules is None else rules
     begin = _Entry(b"", root.path, root.key, is_folder=True, rules=rules)
-    levels = [iter([begin])]  # not recursive: nesting has no limit
+    levels = [iter([begin])]  # an explicit stack, since trees can be deeper than the recursion limit
     while levels:
         entry = next(levels[-1], None)
         if entry is None:
@@ -288,7 +297,10 @@ def folders_in(
     how: Walked = Walked(),  # noqa: B008 - immutable
     rules: Rules | None = None,
 ) -> Iterator[str]:
-    """The paths of `root` and of all folders in it that `walk` enters, each before it is read. Blocks."""
+    """Yield the paths of `root` and of the directories that `walk` would visit, each before it is read.
+
+    Does blocking I/O.
+    """
     rules = Rules.of(root.path, how.excluded) if rules is None else rules
     waiting = [_Entry(b"", root.path, root.key, is_folder=True, rules=rules)]
     while waiting:
@@ -340,16 +352,16 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
 
 
 def look(path: str, key: str, how: Walked = Walked()) -> Found | Problem:  # noqa: B008 - immutable
-    """One file, or a Problem if it cannot be stored. Blocks."""
+    """Stat one path and return it as a Found, or as a Problem if it cannot be stored. Does blocking I/O."""
     entry_of_folder = how.folders and is_folder_key(key)
     try:
         facts = os.stat(path, follow_symlinks=not how.keep_links)
     except OSError as error:
-        reason = "a link to nothing" if os.path.islink(path) else error.strerror or str(error)
+        reason = "a symlink to nothing" if os.path.islink(path) else error.strerror or str(error)
         return Problem(path, FileUnusable(path, reason), key)
     kind = stat.S_IFMT(facts.st_mode)
     if kind == stat.S_IFDIR and not entry_of_folder:
-        text = "a link to a folder, which is not followed; --links keep stores it"
+        text = "a symlink to a directory, which is not followed; '--links keep' stores the symlink"
         return Problem(path, FileUnusable(path, text), key)
     if kind not in _STORED_KINDS and not entry_of_folder:
         return Problem(path, FileUnusable(path, f"{_kind(facts.st_mode)}, not a regular file"), key)
@@ -364,25 +376,28 @@ _STORED_KINDS = (stat.S_IFREG, stat.S_IFLNK)
 
 def _kind(mode: int) -> str:
     kinds = {stat.S_IFIFO: "a fifo", stat.S_IFSOCK: "a socket", stat.S_IFCHR: "a device", stat.S_IFBLK: "a device"}
-    return kinds.get(stat.S_IFMT(mode), "something odd")
+    return kinds.get(stat.S_IFMT(mode), "a special file")
 
 
 def identity_of(folder: Path | str) -> tuple[int, int] | None:
-    """What tells a folder from another one at the same path. None: there is none. Blocks."""
+    """Return the device and inode of a directory, which reveal if it is later replaced by another at the same path.
+
+    Returns None if it does not exist. Does blocking I/O.
+    """
     try:
-        facts = os.stat(folder)
+        file_stat = os.stat(folder)
     except OSError:
         return None
-    return facts.st_dev, facts.st_ino
+    return file_stat.st_dev, file_stat.st_ino
 
 
 def is_folder(path: Path) -> bool:
-    """Whether there is such a folder. Unlike `Path.is_dir`, this is also false if it cannot have this name here."""
+    """Return whether `path` is a directory. Unlike `Path.is_dir`, return False if the file system rejects the name."""
     return os.path.isdir(path)
 
 
 def has_files(folder: Path) -> bool:
-    """Whether anything is in a folder. False also if it does not exist or cannot be read. Blocks."""
+    """Return whether a directory has any entries; False if it is missing or unreadable. Does blocking I/O."""
     try:
         with os.scandir(folder) as inside:
             return any(inside)
@@ -391,7 +406,10 @@ def has_files(folder: Path) -> bool:
 
 
 def needs_entry(folder: Found) -> bool:
-    """Whether the files of a folder would not restore it: it is empty, or has unusual permissions. Blocks."""
+    """Return whether a directory needs a folder entry, because it is empty or has non-default permissions.
+
+    Any other directory is recreated from the keys of its files. Does blocking I/O.
+    """
     if stat.S_IMODE(folder.facts.st_mode) != FOLDER_MODE:
         return True
     try:
@@ -402,10 +420,11 @@ def needs_entry(folder: Found) -> bool:
 
 
 def path_below(folder: Path | str, prefix: str, key: str, *, replaces_link: bool = False) -> Path:
-    """The path of `key` when everything below the key folder `prefix` is written to `folder`.
+    """Return the local path for `key` when the keys under `prefix` are downloaded into the directory `folder`.
 
-    Parts of keys are never "..", so only a link in the target folder could lead out of it: InvalidInput. With
-    `replaces_link`, the last part may be a link, since the caller replaces it.
+    Keys never contain ".." components, so only a symlink inside `folder` could lead outside it. Raises InvalidInput if
+    the path passes through a symlink. With `replaces_link`, the last component may be a symlink, since the caller
+    replaces it.
     """
     below = key.removeprefix(f"{prefix}/") if prefix else key
     path = Path(folder)
@@ -413,5 +432,5 @@ def path_below(folder: Path | str, prefix: str, key: str, *, replaces_link: bool
     for left, name in enumerate(names, start=1 - len(names)):
         path = path / name
         if (left or not replaces_link) and os.path.islink(path):
-            raise InvalidInput(f"{key!r} would be written through the link {path}; move it away")
+            raise InvalidInput(f"{key!r} would be written through the symlink {path}; move the symlink away")
     return path

@@ -1,8 +1,9 @@
-"""Storing one file: its source, its transfer to the node, and its outcome after a lost link.
+"""Upload one file: read its source, send it to the node, and determine the outcome if the connection is lost.
 
-Nothing is stored before the stream ends: a reset or a lost link discards it. After that, the version may be committed
-even if the answer is lost. The client then dials again and asks the node to settle the store's id, which a log entry
-decides for ever. OutcomeUnknown is raised only if no node can be asked within SETTLE_TIMEOUT_S.
+Nothing is stored before the stream ends: a reset or a lost connection discards the upload. Once the stream has ended,
+the node may commit the version even if its reply is lost. The client then reconnects and sends `SettleStore` with the
+upload id. That log entry either finds the upload committed or permanently prevents the commit. OutcomeUnknown is raised
+only if no node replies within SETTLE_TIMEOUT_S.
 """
 
 from __future__ import annotations
@@ -62,24 +63,27 @@ _UNSIZED_READS_MAX = 10_000
 
 
 def new_store_id() -> bytes:
-    """A new id for a store. Ids sort by time, so a catalog adds them at the end of its index.
+    """Return a new upload id. Ids sort by time, so the catalog appends them to the end of its index.
 
-    Completely random ids are valid, too, but each changes another page of a large catalog.
+    Fully random ids are valid too, but each would dirty a different page of a large catalog.
     """
     return (int(time.time() * 1000) % 2**48).to_bytes(6, "big") + os.urandom(10)
 
 
 class Source(Protocol):
-    """Data to store. `size` is -1 if unknown; `mode` 0 and the current time mean unknown, too."""
+    """The data of an upload, with its size, mtime and mode.
+
+    If a value is unknown, `size` is -1, `mode` is 0 and `mtime_ns` is the current time.
+    """
 
     size: int
     mtime_ns: int
     mode: int
 
     def blocks(self) -> AsyncIterator[bytes]:
-        """All data once, in order. The receiver may keep the blocks.
+        """Yield all data once, in order. The caller may keep references to the blocks.
 
-        Raises if the data is incomplete or has changed.
+        Raises an exception if the data is incomplete or has changed while it was read.
         """
         ...
 
@@ -89,7 +93,7 @@ class Source(Protocol):
 
 
 class StreamSource:
-    """Data from an async iterable of blocks. `size` -1: unknown."""
+    """An upload source that reads from an async iterable of blocks. `size` is -1 if it is unknown."""
 
     def __init__(self, stream: AsyncIterable[bytes], *, size: int, mtime_ns: int, mode: int) -> None:
         self.size, self.mtime_ns, self.mode = size, mtime_ns, mode
@@ -110,33 +114,34 @@ class StreamSource:
 
 
 class FileSource:
-    """A regular file, or the target of a symbolic link. Created by `open_file` and `open_found`.
+    """An upload source for a regular file, or for the target path of a symlink. Use `open_file` or `open_found`.
 
-    `first` is the first block. A file smaller than CLIENT_BLOCK_BYTES has no other one, and was already checked and
-    closed.
+    `first_block` is read when the file is opened. For a file smaller than CLIENT_BLOCK_BYTES it is the whole content,
+    and the file has already been checked for changes and closed.
 
-    A file is stored with its length at the start of reading. If it was written to meanwhile, this part is read again:
-    unchanged data counts, as in a log that has grown, and other changes raise FileChanged, so that nothing is stored. A
-    file that is replaced by a rename meanwhile is still read completely. `facts` are its attributes when reading began,
-    at `began_ns` of this machine's clock. After the last block, `touched` says that it was changed meanwhile, and
-    `grown` that it is longer now.
+    A file is uploaded with the length that it had when reading began. If it was written to during the upload, that many
+    bytes are read again. If they are unchanged, as in a log file that has only grown, the upload succeeds; otherwise
+    FileChanged is raised and nothing is stored. A file that is replaced by a rename is still read to its end.
+
+    `file_stat` is the file's metadata when reading began, and `began_ns` is that time on this machine's clock. After
+    the last block, `touched` is true if the file was modified during the upload, and `grown` if it is now longer.
     """
 
-    def __init__(self, path: Path, descriptor: int, facts: os.stat_result, first: bytes, *, began_ns: int) -> None:
-        """With a descriptor of -1, `first` is the complete content."""
-        self.size = facts.st_size if descriptor >= 0 else len(first)
-        self.mtime_ns = mtime_of(facts)
-        self.mode = stored_mode(facts.st_mode)
-        self.facts, self.began_ns = facts, began_ns
+    def __init__(self, path: Path, descriptor: int, file_stat: os.stat_result, first: bytes, *, began_ns: int) -> None:
+        """Wrap an open file. If `descriptor` is -1, `first` is the whole content."""
+        self.size = file_stat.st_size if descriptor >= 0 else len(first)
+        self.mtime_ns = mtime_of(file_stat)
+        self.mode = stored_mode(file_stat.st_mode)
+        self.facts, self.began_ns = file_stat, began_ns
         self.touched = self.grown = False
         self.path = path
         self._descriptor = descriptor
         self.first = first
-        self._hashed: blake3 | None = None  # nobody may ask for the hash
-        self._lock = threading.Lock()  # after a cancellation, the thread may still read
+        self._running_hash: blake3 | None = None  # created lazily, since the hash is often not needed
+        self._lock = threading.Lock()  # after a cancellation, a worker thread may still be reading
 
     async def blocks(self) -> AsyncIterator[bytes]:
-        if not self._open:  # the complete file, which was checked when it was opened
+        if not self._open:  # `first_block` is the whole file, and has already been checked
             if self.first:
                 yield self.first
             return
@@ -144,13 +149,13 @@ class FileSource:
         block, self.first = self.first, b""
         sent = len(block)
         while block:
-            following = asyncio.ensure_future(asyncio.to_thread(self._read, self.size - sent))  # read ahead
+            next_block = asyncio.ensure_future(asyncio.to_thread(self._read, self.size - sent))  # read ahead
             try:
                 yield block
             except BaseException:
-                following.cancel()
+                next_block.cancel()
                 raise
-            block = await following
+            block = await next_block
             sent += len(block)
         await asyncio.to_thread(self._check, sent, hasher.digest)
 
@@ -158,14 +163,17 @@ class FileSource:
         self.release()
 
     def check_small(self) -> None:
-        """Check and close a file whose first block is everything."""
+        """Check that a file that fits in its first block has not changed, and close it."""
         try:
             self._check(len(self.first), lambda: self._hasher().digest())
         finally:
             self.release()
 
     def read_whole(self) -> None:
-        """Read the rest, so that `first` is everything, and check and close the file. Blocks. FileChanged."""
+        """Read the whole file into `first_block` and close it. Does blocking I/O.
+
+        Raises FileChanged if the file changed while it was read.
+        """
         if not self._open:
             return
         parts = [self.first]
@@ -184,36 +192,42 @@ class FileSource:
                 self._descriptor = -1
 
     def content_hash(self) -> str:
-        """The BLAKE3 hash of all blocks in hexadecimal."""
+        """Return the BLAKE3 hash of the blocks read so far, in hexadecimal."""
         return self._hasher().hexdigest()
 
     def _hasher(self) -> blake3:
-        """The hash of what was read so far. The first call must come before `first` is gone."""
-        if self._hashed is None:
-            self._hashed = blake3(self.first)
-        return self._hashed
+        """Return the running hash of the data read so far. The first call must come before `first_block` is cleared."""
+        if self._running_hash is None:
+            self._running_hash = blake3(self.first)
+        return self._running_hash
 
     @property
     def descriptor(self) -> int:
-        """For reading the file instead of `blocks`; -1: it is closed, and `first` is everything."""
+        """The file descriptor, to read the file without `blocks`. It is -1 if the file is closed.
+
+        A source that starts out closed has its whole content in `first_block`.
+        """
         return self._descriptor
 
     async def check_read(self, content: str) -> None:
-        """Check the file after another process has read it, with the BLAKE3 hash `content`. FileChanged."""
+        """Check that the file did not change while the node read it through a passed descriptor.
+
+        `content` is the BLAKE3 hash of the data that the node read. Raises FileChanged if the file now differs from it.
+        """
         await asyncio.to_thread(self._check, self.size, lambda: bytes.fromhex(content))
 
     @property
     def _open(self) -> bool:
         return self._descriptor >= 0
 
-    def _read(self, most: int) -> bytes:
+    def _read(self, max_bytes: int) -> bytes:
         with self._lock:
             if not self._open:
                 return b""
             with reading(self.path):
-                block = os.read(self._descriptor, min(most, CLIENT_BLOCK_BYTES))
-            if self._hashed is not None:
-                self._hashed.update(block)
+                block = os.read(self._descriptor, min(max_bytes, CLIENT_BLOCK_BYTES))
+            if self._running_hash is not None:
+                self._running_hash.update(block)
             return block
 
     def _check(self, sent: int, content: Callable[[], bytes]) -> None:
@@ -221,15 +235,15 @@ class FileSource:
             now = os.fstat(self._descriptor)
             if sent != self.size or now.st_size < self.size:
                 raise changed(self.path)
-            if _same(self.facts, now):
+            if _stat_unchanged(self.facts, now):
                 return
             if _hash_beginning(self._descriptor, self.size) != content():
                 raise changed(self.path)
             self.touched, self.grown = True, now.st_size > self.size
 
 
-def _same(before: os.stat_result, now: os.stat_result) -> bool:
-    """Whether a file was certainly not changed. Programs can set the modification time, but not the ctime."""
+def _stat_unchanged(before: os.stat_result, now: os.stat_result) -> bool:
+    """Return whether two stat results show an unchanged file. The ctime is included because the mtime can be set."""
     return (before.st_size, before.st_mtime_ns, before.st_ctime_ns) == (now.st_size, now.st_mtime_ns, now.st_ctime_ns)
 
 
@@ -243,8 +257,8 @@ def _hash_beginning(descriptor: int, size: int) -> bytes:
 
 
 def changed(path: Path) -> FileChanged:
-    """The error for a file that was changed while it was read."""
-    return FileChanged(f"{path}: changed while it was read; nothing was stored. Try again when nobody writes to it")
+    """Return the error for a file that changed while it was being read."""
+    return FileChanged(f"{path}: changed while it was read; nothing was stored. Try again when it is not in use")
 
 
 @contextlib.contextmanager
@@ -257,10 +271,10 @@ def reading(path: Path) -> Iterator[None]:
 
 
 async def hash_file(path: Path | str, progress: Callable[[int], None] | None = None) -> str:
-    """The BLAKE3 hash of a file in hexadecimal, as in `KeyEntry.hash`.
+    """Return the BLAKE3 hash of a file in hexadecimal, in the same form as `KeyEntry.hash`.
 
-    `progress` is called with the number of bytes read. FileUnusable: it cannot be read. FileChanged: it was changed
-    meanwhile.
+    `progress` is called with the number of bytes read. Raises FileUnusable if the file cannot be read, and FileChanged
+    if it changes while it is read.
     """
     source = await open_file(Path(path))
     try:
@@ -270,7 +284,10 @@ async def hash_file(path: Path | str, progress: Callable[[int], None] | None = N
 
 
 async def hash_source(source: FileSource, progress: Callable[[int], None] | None = None) -> str:
-    """Read all of `source` and return its BLAKE3 hash in hexadecimal. FileChanged, FileUnusable."""
+    """Read all of `source` and return its BLAKE3 hash in hexadecimal.
+
+    Raises FileUnusable if the file cannot be read, and FileChanged if it changes while it is read.
+    """
     done = 0
     async for block in source.blocks():
         done += len(block)
@@ -280,70 +297,73 @@ async def hash_source(source: FileSource, progress: Callable[[int], None] | None
 
 
 async def open_file(path: Path) -> FileSource:
-    """Open a regular file for storing; links are followed. FileUnusable. Fifos and sockets do not block."""
+    """Open a regular file for upload, following symlinks.
+
+    Raises FileUnusable if it cannot be read or is not a regular file. A fifo or socket is rejected without blocking.
+    """
     return await asyncio.to_thread(open_now, path)
 
 
 async def open_found(found: Found) -> FileSource:
-    """Open a file that `walk` returned; a symbolic link has its target as content."""
+    """Open a file that `walk` returned. The content of a symlink is its target path."""
     return await asyncio.to_thread(open_found_now, found)
 
 
 def open_found_now(found: Found) -> FileSource:
-    """As `open_found`, but blocks."""
-    return (_open_link if stat.S_ISLNK(found.facts.st_mode) else open_now)(Path(found.path))
+    """Open a file or symlink that `walk` returned, like `open_found`. Does blocking I/O."""
+    return (_open_symlink if stat.S_ISLNK(found.facts.st_mode) else open_now)(Path(found.path))
 
 
 def open_now(path: Path) -> FileSource:
-    """As `open_file`, but blocks."""
+    """Open a regular file for upload, like `open_file`. Does blocking I/O."""
     began_ns = time.time_ns()
     with contextlib.ExitStack() as opened, reading(path):
         # Without O_NONBLOCK, opening a fifo without a writer would block.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK | os.O_NOCTTY)
         opened.callback(os.close, descriptor)
-        facts = os.fstat(descriptor)
-        if stat.S_ISDIR(facts.st_mode):
-            raise FileUnusable(str(path), "is a folder; store it with -r")
-        if not stat.S_ISREG(facts.st_mode):
+        file_stat = os.fstat(descriptor)
+        if stat.S_ISDIR(file_stat.st_mode):
+            raise FileUnusable(str(path), "is a directory; store it with -r")
+        if not stat.S_ISREG(file_stat.st_mode):
             raise FileUnusable(str(path), "not a regular file")
-        first = os.read(descriptor, min(facts.st_size, CLIENT_BLOCK_BYTES) or CLIENT_BLOCK_BYTES)
-        if (len(first) < min(facts.st_size, CLIENT_BLOCK_BYTES) or not facts.st_size) and first:
+        first = os.read(descriptor, min(file_stat.st_size, CLIENT_BLOCK_BYTES) or CLIENT_BLOCK_BYTES)
+        if (len(first) < min(file_stat.st_size, CLIENT_BLOCK_BYTES) or not file_stat.st_size) and first:
             content = _read_rest(path, descriptor, first)
             now = os.fstat(descriptor).st_size
-            if len(content) != now == facts.st_size:  # its size is not its length, as in /proc and /sys
-                return FileSource(path, -1, facts, content, began_ns=began_ns)
+            if len(content) != now == file_stat.st_size:  # st_size is not the real length, as in /proc and /sys
+                return FileSource(path, -1, file_stat, content, began_ns=began_ns)
             os.lseek(descriptor, len(first), os.SEEK_SET)
-        source = FileSource(path, descriptor, facts, first[: facts.st_size], began_ns=began_ns)
-        opened.pop_all()  # the source closes it
-        if facts.st_size < CLIENT_BLOCK_BYTES:
+        source = FileSource(path, descriptor, file_stat, first[: file_stat.st_size], began_ns=began_ns)
+        opened.pop_all()  # the source now owns the descriptor
+        if file_stat.st_size < CLIENT_BLOCK_BYTES:
             source.check_small()
         return source
 
 
-def _open_link(path: Path) -> FileSource:
+def _open_symlink(path: Path) -> FileSource:
     began_ns = time.time_ns()
     with reading(path):
         return FileSource(path, -1, path.lstat(), os.readlink(os.fsencode(path)), began_ns=began_ns)
 
 
 def _read_rest(path: Path, descriptor: int, first: bytes) -> bytes:
-    """The complete content of a file whose size may not be its length."""
+    """Read to the end of a file whose `st_size` may be wrong, and return its whole content including `first`."""
     parts = [first]
     while block := os.read(descriptor, CLIENT_BLOCK_BYTES):
         parts.append(block)
         if len(parts) > _UNSIZED_READS_MAX:
-            raise FileUnusable(str(path), "has no size and does not end; pipe a part of it to 'dfs-core store -'")
+            raise FileUnusable(str(path), "has no size and seems endless; pipe a part of it to 'dfs-core store -'")
     return b"".join(parts)
 
 
-Progress = Callable[[int], None]  # bytes done so far
+Progress = Callable[[int], None]  # called with the number of bytes transferred so far
 _REDIAL_FIRST_S = 0.05
 _REDIAL_MAX_S = 1.0
-_WHOLE_STORE_TIMEOUT_S = 30 * 86400.0  # the node may refuse at any time during the transfer
+_WHOLE_UPLOAD_TIMEOUT_S = 30 * 86400.0  # covers a whole upload, which the node may reject at any time
 
 
-class Asker(Protocol):
-    """Calls of the client that dial again if the link is lost."""
+class OutcomeQueries(Protocol):
+    """The `Client` methods that determine an upload's outcome. They reconnect if the connection was lost."""
 
     async def settle(self, store_id: bytes) -> StoreSettled: ...
     async def stat(self, key: str, version: int = 0) -> KeyDetail: ...
@@ -353,68 +373,74 @@ async def store(
     link: Link,
     request: StoreFile,
     source: Source,
-    asker: Asker,
+    client: OutcomeQueries,
     progress: Progress | None = None,
     attributes: Mapping[str, str] | None = None,
 ) -> FileStored:
-    """Store `source` under the request's key. Returns when the version is committed and applied at the node.
+    """Upload `source` under the request's key, and return once the node has committed and applied the version.
 
-    After a failure or a cancellation before the last byte, nothing is stored. FileChanged: the source was changed
-    meanwhile. PeerUnreachable: the link was lost, and the file is not stored. OutcomeUnknown: the node was lost after
-    the last byte and did not return in time.
+    Nothing is stored if the upload fails or is cancelled before the last byte. Raises FileChanged if the source changed
+    during the upload, and PeerUnreachable if the connection was lost and the file was not stored. Raises OutcomeUnknown
+    if the connection was lost after the last byte and no node replied in time.
     """
-    async with _lent(link, source) as token:
+    async with _pass_descriptor(link, source) as token:
         named = msgspec.structs.replace(request, lent=token)
         exchange = await link.open(named, timeout_s=REQUEST_TIMEOUT_S)
-        sending = _Sending(
+        transfer = _Transfer(
             exchange, source, progress or (lambda _: None), partial(_describe, link, request, attributes)
         )
         try:
-            return await (sending.as_file() if token else sending.as_bytes())
+            return await (transfer.send_descriptor() if token else transfer.send_blocks())
         except PeerError as error:
             if not is_ours(error, link):
                 await exchange.reset(error)
                 raise
-            if not sending.said_whole:
+            if not transfer.end_sent:
                 raise _not_stored(request.key, error) from error
-            return await _settle(request, error, asker)
+            return await _settle(request, error, client)
         except DfsError as error:
             await exchange.reset(error)
             raise
-        except BaseException:  # cancelled, or the caller's own stream failed
-            await exchange.reset(Cancelled("the client gave up"))
+        except BaseException:  # cancelled, or the caller's stream raised
+            await exchange.reset(Cancelled("the client aborted the upload"))
             raise
 
 
-def _lent(link: Link, source: Source) -> AbstractAsyncContextManager[bytes]:
-    """Let the node read the source itself. Yields a token; empty: the data must be sent."""
+def _pass_descriptor(link: Link, source: Source) -> AbstractAsyncContextManager[bytes]:
+    """Pass the source's file descriptor to the node, so that the node reads the file directly.
+
+    The context yields the token that names the file, or b"" if the data must be sent over the connection.
+    """
     if isinstance(source, FileSource) and source.descriptor >= 0:
         return lent(link, source.descriptor, source.path)
     return nullcontext(b"")
 
 
 async def _describe(link: Link, request: StoreFile, attributes: Mapping[str, str] | None) -> None:
-    """Send the attributes if they have changed since the store began."""
+    """Send the attributes again if the caller has changed them since the upload began."""
     if isinstance(request, StoreFileWith) and attributes is not None and attributes != request.attributes:
         await link.call(DescribeStore(request.id, dict(attributes)), timeout_s=REQUEST_TIMEOUT_S)
 
 
-class _Sending:
-    """The transfer of one source. `said_whole`: the node was told that it is complete, and may have committed it."""
+class _Transfer:
+    """The transfer of one source to the node.
+
+    `end_sent` is true once the client has begun to signal the end of the data. From then on the node may commit it.
+    """
 
     def __init__(
         self, exchange: Exchange, source: Source, progress: Progress, describe: Callable[[], Awaitable[None]]
     ) -> None:
-        """`describe()` is called after the end of the source, before the node is told."""
+        """Prepare the transfer. `describe` is awaited after the source has ended and before the last block is sent."""
         self._exchange, self._source, self._progress, self._describe = exchange, source, progress, describe
-        self.said_whole = False
+        self.end_sent = False
 
-    async def as_bytes(self) -> FileStored:
-        """Send the blocks."""
+    async def send_blocks(self) -> FileStored:
+        """Send the source's blocks over the connection and return the node's reply."""
         exchange = self._exchange
         refusal: asyncio.Task[FileStored] | None = None
         try:
-            held_back = b""  # one block, so that the last one is sent after the source was checked
+            held_back = b""  # delay by one block, so that the last one is sent only after the source's final check
             sent = 0
             async for block in self._source.blocks():
                 if held_back:
@@ -422,53 +448,53 @@ class _Sending:
                     sent += len(held_back)
                     self._progress(sent)
                     if refusal is None:
-                        refusal = asyncio.create_task(_answer(exchange, timeout_s=_WHOLE_STORE_TIMEOUT_S))
-                    elif refusal.done():  # for example because a disk is full
+                        refusal = asyncio.create_task(_read_reply(exchange, timeout_s=_WHOLE_UPLOAD_TIMEOUT_S))
+                    elif refusal.done():  # the node rejected the upload early, for example because a disk is full
                         return refusal.result()
                 held_back = block
             try:
                 await self._describe()
-            except NotFound:  # the node has ended this store, and its answer says why
-                return await _answer(exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
-            self.said_whole = True
+            except NotFound:  # the node has aborted this upload, and its reply carries the reason
+                return await _read_reply(exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
+            self.end_sent = True
             await exchange.send(held_back, last=True)
             self._progress(sent + len(held_back))
-            return await _answer(exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
+            return await _read_reply(exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
         finally:
             if refusal is not None:
                 refusal.cancel()
                 await asyncio.gather(refusal, return_exceptions=True)
 
-    async def as_file(self) -> FileStored:
-        """Let the node read the file, and check at the end that it was not changed."""
+    async def send_descriptor(self) -> FileStored:
+        """Wait while the node reads the passed file, then confirm that the file has not changed."""
         assert isinstance(self._source, FileSource)
         while (moved := await self._exchange.interim()) is not None:
             if not isinstance(moved, FileMoved):
                 continue
             if moved.hash:
                 await self._source.check_read(moved.hash)
-                self.said_whole = True
+                self.end_sent = True
                 await self._exchange.finish()
             self._progress(moved.done)
-            if self.said_whole:
-                return await _answer(self._exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
-        raise RemoteProtocolError("the node did not ask whether the file was changed")
+            if self.end_sent:
+                return await _read_reply(self._exchange, timeout_s=CLIENT_REPLY_TIMEOUT_S)
+        raise RemoteProtocolError("the node ended the upload before the file was checked for changes")
 
 
-async def _answer(exchange: Exchange, *, timeout_s: float) -> FileStored:
+async def _read_reply(exchange: Exchange, *, timeout_s: float) -> FileStored:
     reply = await exchange.reply(timeout_s=timeout_s)
     assert isinstance(reply, FileStored)
     return reply
 
 
-async def until_answered(ask: Callable[[], Awaitable[Result]], unknown: OutcomeUnknown, lost: PeerError) -> Result:
-    """Repeat `ask`, which dials again, until a node answers; raise `unknown` after SETTLE_TIMEOUT_S."""
+async def until_answered(call: Callable[[], Awaitable[Result]], unknown: OutcomeUnknown, lost: PeerError) -> Result:
+    """Retry `call`, which must reconnect by itself, until a node replies. Raises `unknown` after SETTLE_TIMEOUT_S."""
     pause_s = _REDIAL_FIRST_S
     try:
         async with asyncio.timeout(SETTLE_TIMEOUT_S):
             while True:
                 try:
-                    return await ask()
+                    return await call()
                 except (NodeNotRunning, NoMajority, PeerError):
                     await asyncio.sleep(pause_s)
                     pause_s = min(2 * pause_s, _REDIAL_MAX_S)
@@ -476,29 +502,34 @@ async def until_answered(ask: Callable[[], Awaitable[Result]], unknown: OutcomeU
         raise unknown from lost
 
 
-async def derive(link: Link, request: ComposeFile | CopyKey, asker: Asker) -> FileStored:
-    """Create a version from others. PeerUnreachable: the link was lost, and nothing was changed. OutcomeUnknown: as
-    `store`.
+async def derive(link: Link, request: ComposeFile | CopyKey, client: OutcomeQueries) -> FileStored:
+    """Create a version from existing versions (compose, copy or move), without sending any content.
+
+    Raises PeerUnreachable if the connection was lost and nothing was changed, and OutcomeUnknown if it was lost and no
+    node reported the outcome in time.
     """
     try:
-        reply = await link.call(request, timeout_s=_WHOLE_STORE_TIMEOUT_S)
+        reply = await link.call(request, timeout_s=_WHOLE_UPLOAD_TIMEOUT_S)
     except PeerError as error:
         if not is_ours(error, link):
             raise
-        return await _settle(request, error, asker)
+        return await _settle(request, error, client)
     assert isinstance(reply, FileStored)
     return reply
 
 
-async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, asker: Asker) -> FileStored:
-    """Ask for the outcome until a node answers. If the version was not committed, this prevents it for ever."""
+async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, client: OutcomeQueries) -> FileStored:
+    """Determine the outcome of a request after a lost connection, retrying until a node replies.
+
+    If the version has not been committed, this permanently prevents the commit and raises PeerUnreachable.
+    """
     unknown = OutcomeUnknown(request.id.hex())
-    settled = await until_answered(lambda: asker.settle(request.id), unknown, lost)
+    settled = await until_answered(lambda: client.settle(request.id), unknown, lost)
     key = request.target if isinstance(request, CopyKey) else request.key
     if not settled.stored:
         raise _not_stored(key, lost) from lost
-    # PeerUnreachable would mean here that nothing was stored.
-    entry = (await until_answered(lambda: asker.stat(key, settled.version), unknown, lost)).entry
+    # Retry this request too: callers would take PeerUnreachable to mean that nothing was stored.
+    entry = (await until_answered(lambda: client.stat(key, settled.version), unknown, lost)).entry
     return FileStored(
         key=key,
         version=settled.version,
@@ -512,4 +543,4 @@ async def _settle(request: StoreFile | ComposeFile | CopyKey, lost: PeerError, a
 
 
 def _not_stored(key: str, lost: PeerError) -> PeerUnreachable:
-    return PeerUnreachable(THE_NODE, f"{lost.reason}; {key!r} was not stored, store it again")
+    return PeerUnreachable(THE_NODE, f"{lost.reason}; {key!r} was not stored; store it again")

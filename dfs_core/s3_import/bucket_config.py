@@ -1,7 +1,8 @@
-"""Takes over what is set for a bucket, as far as this endpoint can carry it out, and names the rest.
+"""Import a bucket's settings as far as the S3 gateway supports them, and report the rest.
 
-Each setting goes through the operation of the endpoint that a client would use, so the same rules are refused. The
-bucket remembers what was taken over. What somebody changes here afterwards stays, as with objects.
+Each setting is applied through the same gateway operation that an S3 client would call, so it is validated in the same
+way. The bucket records which settings were imported. As with objects, a setting that is changed locally afterwards is
+not overwritten by a later import.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ from dfs_core.s3_import.source import Answer, ForeignBucket
 from dfs_core.util.format import counted, format_size
 
 VERSIONING, OBJECT_LOCK = "versioning", "object-lock"
-_NOTE = "imported"  # a document of the bucket: for each setting the hashes of that there, and of what it became here
-_ROOTS = {  # in this order: locks need versioning, and an ACL that the ownership allows
+_IMPORT_RECORD = "imported"  # a bucket document: for each setting, the hashes of its source value and local value
+_ROOTS = {  # applied in this order: object lock needs versioning, and an ACL depends on object ownership
     VERSIONING: "VersioningConfiguration",
     OBJECT_LOCK: "ObjectLockConfiguration",
     "tagging": "Tagging",
@@ -43,32 +44,35 @@ _ROOTS = {  # in this order: locks need versioning, and an ACL that the ownershi
     "acl": "AccessControlPolicy",
     "policy": "",
 }
-_WORDS = {
+_LABELS = {
     VERSIONING: "versioning",
     OBJECT_LOCK: "object lock",
-    "tagging": "tags of the bucket",
+    "tagging": "bucket tags",
     "encryption": "encryption",
     "cors": "CORS rules",
     "lifecycle": "lifecycle rules",
     "ownershipControls": "object ownership",
     "publicAccessBlock": "public access block",
-    "acl": "ACL of the bucket",
+    "acl": "bucket ACL",
     "policy": "policy",
 }
-_NOT_HERE = {  # subresource: its document, and what there is instead
+_UNSUPPORTED = {  # subresource: its XML root element, its name in messages, and advice
     "notification": ("NotificationConfiguration", "notifications", "see 'dfs-core serve s3 --events'"),
-    "replication": ("ReplicationConfiguration", "replication rules", "each file has several copies anyway"),
-    "website": ("WebsiteConfiguration", "website", "no websites are served here"),
+    "replication": ("ReplicationConfiguration", "replication rules", "dfs replicates files itself"),
+    "website": ("WebsiteConfiguration", "website", "dfs does not host websites"),
 }
-_ALL_PAGES = (
+_CORS_ANY_ORIGIN = (
     "<CORSConfiguration><CORSRule><AllowedOrigin>*</AllowedOrigin><AllowedHeader>*</AllowedHeader>"
     + "".join(f"<AllowedMethod>{method}</AllowedMethod>" for method in ("GET", "HEAD", "PUT", "POST", "DELETE"))
     + "<ExposeHeader>ETag</ExposeHeader></CORSRule></CORSConfiguration>"
 )
 
 
-class Wanted(NamedTuple):
-    """A setting of the other bucket as this endpoint can have it. `document`: empty for none. `notes`: what is lost."""
+class ConvertedSetting(NamedTuple):
+    """A setting of the source bucket, converted to what the S3 gateway supports.
+
+    `document` is empty if nothing is to be set. `notes` describe the parts that cannot be imported.
+    """
 
     document: str = ""
     notes: tuple[str, ...] = ()
@@ -84,99 +88,113 @@ class _Content:
 
 
 class Settings:
-    def __init__(self, client: Client, there: ForeignBucket, bucket: str) -> None:
-        """`bucket`: the one here."""
-        self._client, self._service, self._there, self._bucket = client, Service(client), there, bucket
-        self.found: dict[str, Wanted] = {}  # by subresource
-        self.notes: list[str] = []  # what cannot come
+    def __init__(self, client: Client, source: ForeignBucket, bucket: str) -> None:
+        """Prepare to import the settings of `source` into the local bucket named `bucket`."""
+        self._client, self._service, self._source, self._bucket = client, Service(client), source, bucket
+        self.found: dict[str, ConvertedSetting] = {}  # by subresource
+        self.notes: list[str] = []  # messages about settings that cannot be imported
 
     async def survey(self) -> None:
-        """Ask the other service for everything that is set."""
+        """Read all settings of the source bucket into `source_settings`, and list the unsupported ones in `notes`."""
         for what, root in _ROOTS.items():
-            answer = await self._there.setting(what)
-            self.found[what] = wanted = await self._read(what, root, answer)
-            self.notes += wanted.notes
-        for what, (root, name, instead) in _NOT_HERE.items():
-            document = _document((await self._there.setting(what)).body, root)
+            response = await self._source.setting(what)
+            self.found[what] = setting = await self._read(what, root, response)
+            self.notes += setting.notes
+        for what, (root, name, instead) in _UNSUPPORTED.items():
+            document = _document((await self._source.setting(what)).body, root)
             if document is not None and document.inner:
                 self.notes.append(f"{counted(len(document.inner), 'setting')} for {name}: {instead}")
-        is_minio = (await self._there.setting("location")).headers.get("server", "").lower() == "minio"
-        if is_minio and (quota := await self._there.quota_bytes()):
-            self.notes.append(f"a quota of {format_size(quota)}: buckets have none here")
+        is_minio = (await self._source.setting("location")).headers.get("server", "").lower() == "minio"
+        if is_minio and (quota := await self._source.quota_bytes()):
+            self.notes.append(f"a quota of {format_size(quota)}: dfs has no bucket quotas")
 
     def locks(self) -> bool:
-        """Whether the other bucket has object lock."""
+        """Return whether the source bucket has object lock enabled."""
         return bool(self.found[OBJECT_LOCK].document)
 
-    async def _read(self, what: str, root: str, answer: Answer) -> Wanted:
-        if answer.status == 403:
-            return Wanted(notes=(f"{_WORDS[what]}: the access key may not read this there",))
+    async def _read(self, what: str, root: str, response: Answer) -> ConvertedSetting:
+        if response.status == 403:
+            return ConvertedSetting(notes=(f"{_LABELS[what]}: the source's access key may not read this setting",))
         if what == "policy":
-            return Wanted(self._renamed(_ordered(answer.body)) if answer.status == 200 else "")
-        document = _document(answer.body, root) if answer.status == 200 else None
+            return ConvertedSetting(
+                self._rename_bucket_in(_canonical_policy(response.body)) if response.status == 200 else ""
+            )
+        document = _document(response.body, root) if response.status == 200 else None
         if document is None or not document.inner:
-            if what == "cors" and await self._there.service.takes_all_pages(self._there.name):
-                return Wanted(_ALL_PAGES)
-            return Wanted()
+            if what == "cors" and await self._source.service.takes_all_pages(self._source.name):
+                return ConvertedSetting(_CORS_ANY_ORIGIN)
+            return ConvertedSetting()
         if what == "acl":
-            acl = _public_acl(document, self._there.service.key_id)
-            return Wanted(acl) if acl != "?" else Wanted(notes=("ACL of the bucket: grants to single users",))
-        return _READERS.get(what, _as_it_is)(document)
+            acl = _public_acl(document, self._source.service.key_id)
+            return (
+                ConvertedSetting(acl)
+                if acl != "?"
+                else ConvertedSetting(notes=("bucket ACL: it has grants to individual users",))
+            )
+        return _READERS.get(what, _unchanged)(document)
 
-    def _renamed(self, policy: str) -> str:
-        """The policy for the bucket here, which may have another name."""
-        return re.sub(rf'(arn:aws:s3:::){re.escape(self._there.name)}(?=[/"*?])', rf"\g<1>{self._bucket}", policy)
+    def _rename_bucket_in(self, policy: str) -> str:
+        """Replace the source bucket's name with the local bucket's name in the ARNs of a policy."""
+        return re.sub(rf'(arn:aws:s3:::){re.escape(self._source.name)}(?=[/"*?])', rf"\g<1>{self._bucket}", policy)
 
-    # -- here
+    # -- the local bucket
 
     async def bring(self, *, replace: bool) -> list[str]:
-        """Make the bucket, and set everything. Returns what could not be set, or stays as it was changed here."""
-        if await self._ask("HEAD") is None:
-            await self._make()
-        known = await self._known()
-        noted, said = dict(known), list[str]()
-        for what, wanted in self.found.items():
-            there, before, here = _hash(wanted.document), known.get(what), await self.here(what)
-            if before[0] == there if before else not wanted.document:
-                continue  # nothing is new there
-            if here != wanted.document:
+        """Create the local bucket if necessary, and apply the source's settings to it.
+
+        Returns messages for the user, such as for settings that failed or were kept because they were changed locally.
+        """
+        if await self._request("HEAD") is None:
+            await self._create_bucket()
+        known = await self._import_record()
+        noted, messages = dict(known), list[str]()
+        for what, setting in self.found.items():
+            source_hash, before, here = _hash(setting.document), known.get(what), await self.here(what)
+            if before[0] == source_hash if before else not setting.document:
+                continue  # unchanged at the source
+            if here != setting.document:
                 if _hash(here) != (before[1] if before else _hash("")) and not replace:
-                    said.append(f"{_WORDS[what]}: changed here, so this stays; --replace takes over what is set there")
+                    messages.append(
+                        f"{_LABELS[what]}: changed locally, so not imported; --replace overwrites the change"
+                    )
                     continue
-                if error := await self._set(what, wanted.document):
-                    said.append(f"{_WORDS[what]}: {error}")
+                if error := await self._set(what, setting.document):
+                    messages.append(f"{_LABELS[what]}: {error}")
                     continue
-                if wanted.document == _ALL_PAGES:
-                    said.append("web pages of all hosts may use the bucket, as there; 'mc cors' limits this")
-            noted[what] = (there, _hash(await self.here(what)))
+                if setting.document == _CORS_ANY_ORIGIN:
+                    messages.append("CORS allows all origins, as at the source; 'mc cors' can restrict this")
+            noted[what] = (source_hash, _hash(await self.here(what)))
         if noted != known:
             text = " ".join(":".join((what, *hashes)) for what, hashes in noted.items())
-            await self._service.buckets.change(self._bucket, documents={_NOTE: text})
-        return said
+            await self._service.buckets.change(self._bucket, documents={_IMPORT_RECORD: text})
+        return messages
 
-    async def _make(self) -> None:
-        """A new bucket, of the same age. Its name may be one that S3 gives to no new bucket any more."""
-        created_ms = await self._there.service.created_ms(self._there.name) or int(time.time() * 1000)
-        with suppress(VersionChanged):  # somebody else was faster
+    async def _create_bucket(self) -> None:
+        """Create the local bucket with the source's creation time.
+
+        This bypasses the gateway's name check, since old buckets may have names that S3 no longer allows for new ones.
+        """
+        created_ms = await self._source.service.created_ms(self._source.name) or int(time.time() * 1000)
+        with suppress(VersionChanged):  # another client created it first
             await self._client.store(
                 f"{self._bucket}/{FOLDER_PART}", b"", mode=0o755, attributes={CREATED: str(created_ms)}, expects=0
             )
 
     async def compare(self) -> list[str]:
-        """In what both buckets differ."""
-        if await self._ask("HEAD") is None:
-            return ["there is no such bucket here"]
-        known, different = await self._known(), list(self.notes)
-        for what, wanted in self.found.items():
+        """Return a message for each setting in which the local bucket differs from the source."""
+        if await self._request("HEAD") is None:
+            return ["the bucket does not exist in this cluster"]
+        known, different = await self._import_record(), list(self.notes)
+        for what, setting in self.found.items():
             here = await self.here(what)
-            taken = known.get(what) == (_hash(wanted.document), _hash(here))  # perhaps in other words
-            if here != wanted.document and not taken and not wanted.notes:
-                different.append(f"{_WORDS[what]}: another one is set here")
+            imported = known.get(what) == (_hash(setting.document), _hash(here))  # imported, perhaps in another form
+            if here != setting.document and not imported and not setting.notes:
+                different.append(f"{_LABELS[what]}: differs from the source")
         return different
 
     @asynccontextmanager
     async def keeping_versions(self) -> AsyncIterator[None]:
-        """What is stored within the block gets an id of its own, also if the bucket makes no versions any more."""
+        """Enable versioning within the block if it is suspended, so that each imported version gets its own id."""
         suspended = await self.here(VERSIONING) == "Suspended"
         if suspended:
             await self._set(VERSIONING, "Enabled")
@@ -187,47 +205,47 @@ class Settings:
                 await self._set(VERSIONING, "Suspended")
 
     async def here(self, what: str) -> str:
-        """What is set here now, as text; empty: nothing."""
+        """Return the local bucket's current value of the setting `what` as text, or "" if it is not set."""
         if what in ("policy", "acl"):
-            answer = await self._ask("GET", what)
-            text = answer.body.decode() if answer else ""
+            response = await self._request("GET", what)
+            text = response.body.decode() if response else ""
             return _public_acl(_document(text.encode(), "AccessControlPolicy")) if what == "acl" else text
         bucket = await self._service.buckets.get(self._bucket, anew=True)
         return bucket.status if what == VERSIONING else bucket.documents.get(what, "")
 
-    async def _known(self) -> dict[str, tuple[str, str]]:
-        text = (await self._service.buckets.get(self._bucket, anew=True)).documents.get(_NOTE, "")
+    async def _import_record(self) -> dict[str, tuple[str, str]]:
+        text = (await self._service.buckets.get(self._bucket, anew=True)).documents.get(_IMPORT_RECORD, "")
         parts = [one.split(":") for one in text.split()]
-        return {what: (there, here) for what, there, here in parts}
+        return {what: (source_hash, here) for what, source_hash, here in parts}
 
     async def _set(self, what: str, document: str) -> str:
-        """Why it could not be set; empty: it is."""
+        """Apply one setting to the local bucket. Return an error message, or "" on success."""
         if what == VERSIONING:
             body = written("VersioningConfiguration", {"Status": document or "Suspended"}).decode()
             return await self._try("PUT", what, body)
         if what == "acl":
             return await self._try("PUT", what, headers={"x-amz-acl": document or "private"})
         if what == OBJECT_LOCK and not document:
-            return "object lock cannot be ended"
+            return "object lock cannot be disabled"
         return await (self._try("PUT", what, document) if document else self._try("DELETE", what))
 
     async def _try(self, method: str, what: str = "", body: str = "", headers: Mapping[str, str] | None = None) -> str:
         try:
-            await self._carry_out(method, what, body, headers or {})
+            await self._run_operation(method, what, body, headers or {})
         except (S3Error, DfsError) as error:
             return str(error)
         return ""
 
-    async def _ask(self, method: str, what: str = "") -> S3Response | None:
-        """None: there is no such thing."""
+    async def _request(self, method: str, what: str = "") -> S3Response | None:
+        """Run a gateway operation on the local bucket. Returns None if the response is 404 Not Found."""
         try:
-            return await self._carry_out(method, what, "", {})
+            return await self._run_operation(method, what, "", {})
         except S3Error as error:
             if error.status != 404:
                 raise
             return None
 
-    async def _carry_out(self, method: str, what: str, body: str, headers: Mapping[str, str]) -> S3Response:
+    async def _run_operation(self, method: str, what: str, body: str, headers: Mapping[str, str]) -> S3Response:
         data = body.encode()
         sent = Body(_Content(data), {"content-length": str(len(data))})
         query = {what: ""} if what else {}
@@ -239,8 +257,11 @@ def _hash(text: str) -> str:
     return blake3(text.encode()).hexdigest()[:12]
 
 
-def _ordered(policy: bytes) -> str:
-    """A policy, always in the same words: MinIO lists its actions in another order each time. Empty: it is none."""
+def _canonical_policy(policy: bytes) -> str:
+    """Return a policy in canonical form, or "" if it is not valid JSON.
+
+    This is needed to compare policies, since MinIO lists the actions in a different order each time.
+    """
 
     def ordered(value: Any) -> Any:
         if isinstance(value, dict):
@@ -256,57 +277,63 @@ def _ordered(policy: bytes) -> str:
 
 
 def _document(body: bytes, root: str) -> Element | None:
-    """None: this is another document. Some services send a listing if they do not know a question."""
+    """Parse an XML response. Returns None if it is invalid or its root element is not `root`.
+
+    Some services respond with an object listing to a subresource that they do not know.
+    """
     try:
         return read(body, root)
     except (S3Error, ValueError):
         return None
 
 
-def _as_it_is(document: Element) -> Wanted:
-    return Wanted(rewritten(document))
+def _unchanged(document: Element) -> ConvertedSetting:
+    return ConvertedSetting(rewritten(document))
 
 
-def _versioning(document: Element) -> Wanted:
+def _versioning(document: Element) -> ConvertedSetting:
     notes = tuple(
-        f"versioning: {each.name} (all folders have versions here)"
+        f"versioning: {each.name} (in dfs, versioning applies to the whole bucket)"
         for each in document.inner
         if each.name not in ("Status", "MfaDelete") and each.text != "false"
     )
-    return Wanted(document.get("Status"), notes)
+    return ConvertedSetting(document.get("Status"), notes)
 
 
-def _lifecycle(document: Element) -> Wanted:
-    """The rules that can be carried out."""
+def _lifecycle(document: Element) -> ConvertedSetting:
+    """Convert a lifecycle configuration, keeping the rules that the gateway supports and noting the others."""
     kept, notes = Element(document.name), []
     for rule in document.all("Rule"):
         alone, parts = Element(document.name), rule.inner
         alone.inner = [rule]
         try:
             check_lifecycle(alone)
-            rule.inner = parts  # without the id that it gets if it has none
+            rule.inner = parts  # drop the id that the check adds to a rule without one
             kept.inner.append(rule)
         except S3Error as error:
             notes.append(f"lifecycle rule {rule.get('ID')!r}: {error}")
-    return Wanted(rewritten(kept) if kept.inner else "", tuple(notes))
+    return ConvertedSetting(rewritten(kept) if kept.inner else "", tuple(notes))
 
 
-def _ownership(document: Element) -> Wanted:
+def _ownership(document: Element) -> ConvertedSetting:
     named = any(rule.get("ObjectOwnership") for rule in document.all("Rule"))
-    return Wanted(rewritten(document) if named else "")
+    return ConvertedSetting(rewritten(document) if named else "")
 
 
-def _encryption(document: Element) -> Wanted:
+def _encryption(document: Element) -> ConvertedSetting:
     text = rewritten(document)
     if "aws:kms" in text:
-        return Wanted(notes=("encryption with keys of a KMS: everything is encrypted with the cluster's keys here",))
-    return Wanted(text)
+        return ConvertedSetting(
+            notes=("encryption with KMS keys: dfs encrypts everything with the cluster's own keys",)
+        )
+    return ConvertedSetting(text)
 
 
 def _public_acl(document: Element | None, key_id: str = "") -> str:
-    """What everyone may do, as the name of an ACL; empty: nothing. "?": there are other grants.
+    """Return the name of the canned ACL that matches the public grants in an ACL document.
 
-    `key_id`: an access key that reads this, which Garage calls the owner.
+    Returns "" for a private bucket, and "?" if there are grants that no canned ACL expresses. `key_id` is the access
+    key used for the import, which Garage reports as the owner.
     """
     if document is None:
         return ""
@@ -318,7 +345,7 @@ def _public_acl(document: Element | None, key_id: str = "") -> str:
     return "" if acl == "private" else acl or "?"
 
 
-_READERS: dict[str, Callable[[Element], Wanted]] = {
+_READERS: dict[str, Callable[[Element], ConvertedSetting]] = {
     VERSIONING: _versioning,
     "lifecycle": _lifecycle,
     "ownershipControls": _ownership,

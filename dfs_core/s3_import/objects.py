@@ -1,7 +1,8 @@
-"""Copies the objects of a bucket, with all that the service says of them.
+"""Import the current objects of a bucket, with their metadata, tags and locks.
 
-Each version that an import stores has a mark with the tag and the key that the object had. So a later run knows what it
-has copied, what was changed there since, and what somebody has changed here, which stays.
+Each imported version carries a marker attribute with the ETag and key that the object had at the source. From the
+markers, a later run can tell what it has already copied, what has changed at the source since, and what has been
+changed locally. Local changes are not overwritten unless `replace` is set.
 """
 
 from __future__ import annotations
@@ -22,31 +23,31 @@ from dfs_core.gateway.object_lock import Locks, RequestedLock, told_lock, wanted
 from dfs_core.gateway.tags import TAGGING, tags_of
 from dfs_core.s3_import.source import Content, ForeignBucket, Gone, SourceObject
 
-AT_ONCE = 16
+CONCURRENCY = 16
 _SHORT_BYTES = 64 * 1024
 _FOLDER_MODE = 0o755
-_FROM = "dfs-imported-from"  # an attribute: the bucket
-_OWN = {"etag", "x-amz-checksum-type", *checksums.HEADERS}  # attributes that say what the content is
+_FROM = "dfs-imported-from"  # the attribute that names the source bucket
+_CONTENT_ATTRIBUTES = {"etag", "x-amz-checksum-type", *checksums.HEADERS}  # attributes derived from the content
 
-Say = Callable[[str], None]
+Report = Callable[[str], None]
 
 
 @dataclass
 class Done:
-    """What a run has done, and what it could not do."""
+    """The statistics of one import or verification run."""
 
     copied: int = 0
     bytes: int = 0
-    known: int = 0  # were here already
-    described: int = 0  # of those: got other tags, metadata or locks
-    kept: int = 0  # stay as they were changed here
-    different: int = 0  # are not as they are there
+    known: int = 0  # already imported; in a verification, equal to the source
+    described: int = 0  # already imported, but their tags, metadata or locks were updated
+    kept: int = 0  # skipped because they were changed locally
+    different: int = 0  # differ from the source (verification only)
     failed: int = 0
     removed: int = 0
-    gone: int = 0  # were deleted there, and are still here
-    untold: int = 0  # whose tags the service does not tell
-    other_tag: int = 0  # whose tag there is not the MD5 of the content
-    refused: Counter[str] = field(default_factory=Counter)  # reasons why objects cannot come, and how many
+    gone: int = 0  # deleted at the source, but still present locally
+    untold: int = 0  # the source denied access to their tags
+    other_tag: int = 0  # their ETag at the source is not the MD5 of the content
+    refused: Counter[str] = field(default_factory=Counter)  # objects that cannot be imported, counted by reason
     examples: dict[str, str] = field(default_factory=dict)
 
     def refuse(self, key: str, why: str) -> None:
@@ -59,68 +60,72 @@ class Objects:
         self,
         client: Client,
         locks: Locks,
-        there: ForeignBucket,
+        source: ForeignBucket,
         folder: str,
-        say: Say,
+        report: Report,
         progress: Callable[[Done], None],
         *,
         replace: bool = False,
         delete: bool = False,
     ) -> None:
-        """`folder`: where the objects go. `replace`: also what was changed here. `delete`: what an import stored and is
-        gone there.
+        """Prepare to import the objects of `source` into `folder`.
+
+        With `replace`, local changes are overwritten. With `delete`, imported objects that no longer exist at the
+        source are removed.
         """
-        self._client, self._locks, self._there, self._folder = client, locks, there, folder
-        self._say, self._progress, self._replace, self._delete = say, progress, replace, delete
-        self.locked = False  # whether the other bucket has object lock
-        self.bucket: Bucket | None = None  # the folder, if it is one
-        self._places = asyncio.Semaphore(AT_ONCE)
-        self._seen: set[int] = set()  # hashes of the keys there
+        self._client, self._locks, self._source, self._folder = client, locks, source, folder
+        self._report, self._progress, self._replace, self._delete = report, progress, replace, delete
+        self.locked = False  # whether the source bucket has object lock
+        self.bucket: Bucket | None = None  # the local bucket, if `folder` is one
+        self._slots = asyncio.Semaphore(CONCURRENCY)
+        self._seen: set[int] = set()  # hashes of the keys listed at the source
         self.done = Done()
 
-    # -- which objects there are
+    # -- listing the source
 
     async def survey(self) -> None:
-        """Find out what cannot come."""
-        async for page in self._there.objects():
+        """List the source, and count the objects that cannot be imported in `stats.refused`."""
+        async for page in self._source.objects():
             for found in page:
                 if why := self.why_not(found):
                     self.done.refuse(found.key, why)
 
     def why_not(self, found: SourceObject) -> str:
-        """Why an object cannot be copied; empty: it can."""
+        """Return the reason why an object cannot be imported, or "" if it can."""
         if found.storage_class in ARCHIVES:
-            return "archived there: restore them first"
+            return "archived at the source; restore them first"
         try:
             self.key_of(found.key)
         except S3Error:
-            return "with a name that no file here can have"
+            return "the name is not a valid key in dfs"
         return ""
 
     def key_of(self, key: str) -> str:
-        """The key in the store of an object. S3Error: there is none."""
+        """Return the local key for a source object's key. Raises S3Error if that name cannot be stored."""
         return store_key(self._folder, key)
 
     async def copy(self) -> None:
-        """Copy all objects that are not here yet, or were changed there."""
-        async for page in self._there.objects():
+        """Copy all objects that have not been imported yet or have changed at the source."""
+        async for page in self._source.objects():
             self._seen.update(hash(found.key) for found in page)
-            # The entry of the folder itself has the settings of a bucket.
-            await self.together(self._one(found) for found in page if found.key and not self.why_not(found))
+            # Skip the empty key: it would overwrite the folder entry that holds the bucket's settings.
+            await self.together(
+                self._import_or_report(found) for found in page if found.key and not self.why_not(found)
+            )
 
     async def together(self, tasks: Iterable[Coroutine[None, None, None]]) -> None:
         async def one(task: Coroutine[None, None, None]) -> None:
-            async with self._places:
+            async with self._slots:
                 await task
             self._progress(self.done)
 
         await asyncio.gather(*map(one, tasks))
 
-    async def _one(self, found: SourceObject) -> None:
+    async def _import_or_report(self, found: SourceObject) -> None:
         try:
-            await self._bring(found)
+            await self._import_object(found)
         except VersionChanged:
-            self._keep(found, "changed")
+            self._skip_local_change(found, "changed")
         except Gone:
             self._seen.discard(hash(found.key))
         except (DfsError, S3Error, OSError) as error:
@@ -128,32 +133,33 @@ class Objects:
 
     def fail(self, found: SourceObject, error: BaseException) -> None:
         self.done.failed += 1
-        self._say(f"{found.key}: {(str(error).splitlines() or [type(error).__name__])[0][:300]}")
+        self._report(f"{found.key}: {(str(error).splitlines() or [type(error).__name__])[0][:300]}")
 
-    def _keep(self, found: SourceObject, what: str) -> None:
+    def _skip_local_change(self, found: SourceObject, what: str) -> None:
         self.done.kept += 1
-        self._say(f"{found.key}: was {what} here, so it stays as it is")
+        self._report(f"{found.key}: was {what} locally, so it is skipped")
 
-    async def _bring(self, found: SourceObject) -> None:
-        here = await self.newest(self.key_of(found.key))
-        if here is not None and is_same(here, found) and not _may_have_changed(here, found):
+    async def _import_object(self, found: SourceObject) -> None:
+        local = await self.newest(self.key_of(found.key))
+        if local is not None and is_same(local, found) and not _may_have_changed(local, found):
             self.done.known += 1
-            await self.describe(here, found)
+            await self.describe(local, found)
             return
-        if here is not None and not self._replace and not is_import(here, found.key):
-            self._keep(found, "deleted" if here.removed else "changed")
+        if local is not None and not self._replace and not is_import(local, found.key):
+            self._skip_local_change(found, "deleted" if local.removed else "changed")
             return
-        current = here.version if here is not None and not here.removed else 0
-        if here is not None and is_import(here, found.key) and _has_content_of(here, found):
-            await self._describe_anew(here, found)
+        current = local.version if local is not None and not local.removed else 0
+        if local is not None and is_import(local, found.key) and _has_content_of(local, found):
+            await self._reimport_metadata(local, found)
             self.done.known += 1
         else:
             await self.store(found, current)
 
     async def newest(self, key: str) -> KeyEntry | None:
-        """The newest version or removal. None: nothing was ever stored, or the last trace of it expired.
+        """Return the newest local version or removal of `key`, or None if it has none.
 
-        The store also finds a key by the other Unicode normal form; S3 has two objects then.
+        The cluster also finds a key by its other Unicode normal form. To S3 that is a different object, so it is
+        ignored.
         """
         try:
             (found,) = (await self._client.page_history(key, limit=1, hashes=True)).entries
@@ -161,15 +167,22 @@ class Objects:
             return None
         return found if found.key == key else None
 
-    # -- one object
+    # -- copying one object
 
     async def store(self, found: SourceObject, expects: int) -> FileStored:
-        """Copy an object, with all that is known of it. VersionChanged: another version than `expects` is current."""
-        content = await self._there.content(found)
+        """Copy one object with its metadata, tags and lock.
+
+        Raises VersionChanged if the current local version is not `expects`.
+        """
+        content = await self._source.content(found)
         try:
             tags = await self._tags(found, content.headers)
-            attributes = {**self._marks(found), **told(content.headers), **({TAGGING: tags} if tags else {})}
-            blocks = self._checked(content, attributes)
+            attributes = {
+                **self._marker_attributes(found),
+                **told(content.headers),
+                **({TAGGING: tags} if tags else {}),
+            }
+            blocks = self._verified_blocks(content, attributes)
             key, mode = self.key_of(found.key), _FOLDER_MODE if found.key.endswith("/") else 0
             mtime_ns = mtime_of(attributes, found.modified_ms * 1_000_000)
             size = int(content.headers.get("content-length", found.size))
@@ -195,28 +208,34 @@ class Objects:
         self.done.bytes += size
         return stored
 
-    def _marks(self, found: SourceObject) -> dict[str, str]:
+    def _marker_attributes(self, found: SourceObject) -> dict[str, str]:
         version = {VERSION_THERE: found.version_id} if found.version_id else {}
-        return {IMPORTED: _mark(found), _FROM: self._there.place, MODIFIED: str(found.modified_ms), **version}
+        return {IMPORTED: _marker(found), _FROM: self._source.place, MODIFIED: str(found.modified_ms), **version}
 
     def _lock(self, headers: Mapping[str, str]) -> RequestedLock:
-        """The lock that a new version gets: the one that it has there, or else the default of the bucket here."""
+        """Return the lock for a new version.
+
+        This is the source object's lock if the source bucket has object lock, and otherwise the local bucket's default.
+        """
         if self.locked or self.bucket is None:
             return told_lock(headers)
         return wanted_lock({}, self.bucket)
 
     async def _tags(self, found: SourceObject, headers: Mapping[str, str]) -> str | None:
-        text = await self._there.tags(found, headers)
+        text = await self._source.tags(found, headers)
         self.done.untold += text is None
         return text
 
-    async def _checked(self, content: Content, attributes: dict[str, str]) -> AsyncIterator[bytes]:
-        """The bytes. At their end, `attributes` gets their tag and their checksum. DfsError: this does not fit."""
+    async def _verified_blocks(self, content: Content, attributes: dict[str, str]) -> AsyncIterator[bytes]:
+        """Yield the object's blocks while hashing them, and at the end add its ETag and checksum to `attributes`.
+
+        Raises DfsError if the data does not match the source's checksum.
+        """
         headers = content.headers
         md5, tag = hashlib.md5(usedforsecurity=False), headers.get("etag", "").strip('"')
         header = next((name for name in checksums.HEADERS if name in headers), "")
-        of_parts = "-" in headers.get(header, "")
-        hasher = checksums.hasher(checksums.HEADERS[header]) if header and not of_parts else None
+        multipart = "-" in headers.get(header, "")
+        hasher = checksums.hasher(checksums.HEADERS[header]) if header and not multipart else None
 
         def take(block: bytes) -> None:
             md5.update(block)
@@ -230,100 +249,110 @@ class Objects:
                 take(block)
             yield block
         if hasher and checksums.encoded(hasher.digest()) != headers[header]:
-            raise DfsError("its bytes do not have the checksum that the service has for them")
+            raise DfsError("the downloaded data does not match the source's checksum")
         if header:
             attributes[header] = headers[header]
-            attributes["x-amz-checksum-type"] = "COMPOSITE" if of_parts else "FULL_OBJECT"
-        if "-" in tag or md5.hexdigest() == tag:  # others are no MD5, or of an encrypted object
+            attributes["x-amz-checksum-type"] = "COMPOSITE" if multipart else "FULL_OBJECT"
+        if "-" in tag or md5.hexdigest() == tag:  # keep multipart and true MD5 ETags; others may be of encrypted data
             attributes["etag"] = tag
         else:
             self.done.other_tag += 1
 
-    # -- what is known of an object that is here already
+    # -- updating the metadata of imported objects
 
-    async def describe(self, here: KeyEntry, found: SourceObject) -> None:
-        """Take over tags and locks, which change nothing else there."""
-        if MODIFIED not in here.attributes:  # 0.7.0 has copied less
-            await self._describe_anew(here, found)
+    async def describe(self, local: KeyEntry, found: SourceObject) -> None:
+        """Update the tags and lock of an imported object. At the source, they can change without a new ETag or
+        mtime.
+        """
+        if MODIFIED not in local.attributes:  # imported by release 0.7.0, which copied less metadata
+            await self._reimport_metadata(local, found)
             return
         headers = await self._headers(found)
         tags = await self._tags(found, headers)
-        changed = tags is not None and tags_of({TAGGING: tags}) != tags_of(here.attributes)
+        changed = tags is not None and tags_of({TAGGING: tags}) != tags_of(local.attributes)
         lock = told_lock(headers)
         if changed:
-            attributes = {name: text for name, text in {**here.attributes, TAGGING: tags or ""}.items() if text}
-            await self._replace_description(here, attributes, lock)
-        elif self.locked and await self._relock(here, lock):
+            attributes = {name: text for name, text in {**local.attributes, TAGGING: tags or ""}.items() if text}
+            await self._replace_metadata(local, attributes, lock)
+        elif self.locked and await self._update_lock(local, lock):
             self.done.described += 1
 
     async def _headers(self, found: SourceObject) -> Mapping[str, str]:
-        answer = await self._there.head(found)
-        if answer.status != 200:
-            raise (Gone if answer.status == 404 else DfsError)(answer.why)
-        return answer.headers
+        response = await self._source.head(found)
+        if response.status != 200:
+            raise (Gone if response.status == 404 else DfsError)(response.why)
+        return response.headers
 
-    async def _describe_anew(self, here: KeyEntry, found: SourceObject) -> None:
-        """The object got other metadata there, and the same content."""
+    async def _reimport_metadata(self, local: KeyEntry, found: SourceObject) -> None:
+        """Import all metadata of an object again, without copying its unchanged content."""
         headers = await self._headers(found)
         tags = await self._tags(found, headers)
         if tags is None:
-            tags = here.attributes.get(TAGGING, "")
-        kept = {name: text for name, text in here.attributes.items() if name in _OWN}
-        attributes = {**kept, **self._marks(found), **told(headers), **({TAGGING: tags} if tags else {})}
-        await self._replace_description(here, attributes, self._lock(headers))
+            tags = local.attributes.get(TAGGING, "")
+        kept = {name: text for name, text in local.attributes.items() if name in _CONTENT_ATTRIBUTES}
+        attributes = {**kept, **self._marker_attributes(found), **told(headers), **({TAGGING: tags} if tags else {})}
+        await self._replace_metadata(local, attributes, self._lock(headers))
 
-    async def _replace_description(self, here: KeyEntry, attributes: Mapping[str, str], lock: RequestedLock) -> None:
+    async def _replace_metadata(self, local: KeyEntry, attributes: Mapping[str, str], lock: RequestedLock) -> None:
         stored = await self._client.compose(
-            here.key,
-            FileVersion(here.key, here.version),
-            mode=here.mode,
-            mtime_ns=mtime_of(attributes, int(attributes.get(MODIFIED, here.mtime_ns // 1_000_000)) * 1_000_000),
+            local.key,
+            FileVersion(local.key, local.version),
+            mode=local.mode,
+            mtime_ns=mtime_of(attributes, int(attributes.get(MODIFIED, local.mtime_ns // 1_000_000)) * 1_000_000),
             attributes=attributes,
-            expects=here.version,
+            expects=local.version,
         )
         await self._locks.store(stored, lock)
         self.done.described += 1
 
-    async def _relock(self, here: KeyEntry, lock: RequestedLock) -> bool:
-        """Whether the lock was another one. One in compliance mode is never shortened."""
-        found = await self._client.find_lock(here.version)
+    async def _update_lock(self, local: KeyEntry, lock: RequestedLock) -> bool:
+        """Set the local version's lock to `lock`, and return whether that changed it.
+
+        A lock in compliance mode is never shortened or removed.
+        """
+        found = await self._client.find_lock(local.version)
         until_ms = int(lock.until.timestamp() * 1000) if lock.until else 0
         mode = "" if lock.mode == "-" else lock.mode
         if (found.mode, found.until_ms, found.hold) == (mode, until_ms, lock.hold == 1):
             return False
         if found.mode == "compliance" and (mode != found.mode or until_ms < found.until_ms):
             return False
-        await self._client.lock(here.key, here.version, mode, lock.until, hold=int(lock.hold == 1), bypass=True)
+        await self._client.lock(local.key, local.version, mode, lock.until, hold=int(lock.hold == 1), bypass=True)
         return True
 
-    # -- what is gone there
+    # -- objects deleted at the source
 
     async def look_for_gone(self) -> None:
-        """Remove what an import stored and does not exist there any more, or count it."""
+        """Find imported objects that no longer exist at the source. Remove them if `delete` is set, or else count
+        them.
+        """
         after = ""
         while True:
             page = await self._client.page_keys(f"{self._folder}/", after, folders=True, hashes=True)
             candidates = [
                 entry
                 for entry in page.entries
-                if is_import(entry, key := _key_there(entry)) and hash(key) not in self._seen
+                if is_import(entry, key := _source_key(entry)) and hash(key) not in self._seen
             ]
-            await self.together(self._end(entry) for entry in candidates if self._is_in_place(entry))
+            await self.together(self._handle_deleted(entry) for entry in candidates if self._is_original_import(entry))
             after = page.after
             if not after:
                 return
 
-    def _is_in_place(self, entry: KeyEntry) -> bool:
-        """Whether it was imported from this bucket, and to this key: a copy has the same marks."""
+    def _is_original_import(self, entry: KeyEntry) -> bool:
+        """Return whether the entry was imported from this bucket to this very key.
+
+        The markers alone do not prove that, since a local copy of an imported object has the same ones.
+        """
         try:
-            return entry.attributes.get(_FROM) == self._there.place and self.key_of(_key_there(entry)) == entry.key
+            return entry.attributes.get(_FROM) == self._source.place and self.key_of(_source_key(entry)) == entry.key
         except S3Error:
             return False
 
-    async def _end(self, entry: KeyEntry) -> None:
-        found = SourceObject(_key_there(entry), 0, "", 0)
+    async def _handle_deleted(self, entry: KeyEntry) -> None:
+        found = SourceObject(_source_key(entry), 0, "", 0)
         try:
-            if await self._there.exists(found.key):  # it has come since, or the listing has another order
+            if await self._source.exists(found.key):  # created since the listing, or the listing missed it
                 return
             if not self._delete:
                 self.done.gone += 1
@@ -336,32 +365,38 @@ class Objects:
             self.fail(found, error)
 
 
-def _mark(found: SourceObject) -> str:
+def _marker(found: SourceObject) -> str:
     return f"{found.etag} {found.key}"
 
 
-def _key_there(here: KeyEntry) -> str:
-    return here.attributes.get(IMPORTED, "").partition(" ")[2]
+def _source_key(local: KeyEntry) -> str:
+    return local.attributes.get(IMPORTED, "").partition(" ")[2]
 
 
-def is_import(here: KeyEntry, key: str) -> bool:
-    """Whether an import stored this version, of this object. What is moved or copied keeps its attributes."""
-    return not here.removed and IMPORTED in here.attributes and _key_there(here) == key
+def is_import(local: KeyEntry, key: str) -> bool:
+    """Return whether this local version was imported from the source object `key`.
+
+    The key in the marker is compared, because a moved or copied file keeps its attributes.
+    """
+    return not local.removed and IMPORTED in local.attributes and _source_key(local) == key
 
 
-def is_same(here: KeyEntry, found: SourceObject) -> bool:
-    """Whether an import stored this version, and the object has not been changed there since."""
-    if here.removed or here.size != found.size or here.attributes.get(IMPORTED) != _mark(found):
+def is_same(local: KeyEntry, found: SourceObject) -> bool:
+    """Return whether this local version was imported from `found`, and the source object has not changed since."""
+    if local.removed or local.size != found.size or local.attributes.get(IMPORTED) != _marker(found):
         return False
-    known_ms = int(here.attributes.get(MODIFIED, here.mtime_ns // 1_000_000))  # 0.7.0 has the date there
+    known_ms = int(local.attributes.get(MODIFIED, local.mtime_ns // 1_000_000))  # release 0.7.0 kept it in the mtime
     return abs(known_ms - found.modified_ms) <= 1
 
 
-def _may_have_changed(here: KeyEntry, found: SourceObject) -> bool:
-    """Whether the object was copied so soon that a change since may have the same date: some have whole seconds."""
-    return not found.modified_ms % 1000 and here.stored_ms - found.modified_ms < 2000
+def _may_have_changed(local: KeyEntry, found: SourceObject) -> bool:
+    """Return whether the object was imported so soon after its last change that a later change could go unnoticed.
+
+    Some services report modification times in whole seconds.
+    """
+    return not found.modified_ms % 1000 and local.stored_ms - found.modified_ms < 2000
 
 
-def _has_content_of(here: KeyEntry, found: SourceObject) -> bool:
-    tag = here.attributes.get(IMPORTED, "").partition(" ")[0]
-    return found.names_content and here.size == found.size and tag == found.etag
+def _has_content_of(local: KeyEntry, found: SourceObject) -> bool:
+    tag = local.attributes.get(IMPORTED, "").partition(" ")[0]
+    return found.names_content and local.size == found.size and tag == found.etag

@@ -1,7 +1,8 @@
-"""Asks another S3 service for its buckets.
+"""A minimal S3 client for reading buckets from the source service of an import.
 
-The service may be anybody's: it can neither fill the memory nor send this program to other machines. Requests are made
-and signed here, since libraries refuse names and metadata that services have (`a//b`, letters beyond ASCII).
+The service is not trusted: response sizes are limited so that it cannot exhaust memory, and redirects are not followed
+so that it cannot point this program at other machines. Requests are built and signed here, because S3 libraries reject
+names and metadata that real services contain (`a//b`, non-ASCII letters).
 """
 
 from __future__ import annotations
@@ -26,20 +27,20 @@ if TYPE_CHECKING:
 
 AMAZON = "https://s3.amazonaws.com"
 BLOCK_BYTES = 1024 * 1024
-AGAIN_S = (0.1, 0.5, 2.0)  # pauses before a request is repeated
-CONNECT_S, SILENT_S = 5, 30
-_ANSWER_BYTES_MAX = 64 * 1024  # ten tags have less than 10 KiB
-_LISTING_BYTES_MAX = 16 * 1024 * 1024  # a thousand keys of 1,024 bytes, each written as %XX
-_NOT_OFFERED = 501
-_COUNTING = ("minio", "seaweedfs")  # services that tell everybody how many tags an object has
-_LATER = (408, 429)  # of the HTTP statuses 4xx: the same question may be answered at another time
-_UNWRITABLE = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]|&#x(?:[0-8bcef]|1[0-9a-f]);", re.IGNORECASE)
+AGAIN_S = (0.1, 0.5, 2.0)  # delays before each retry of a request
+CONNECT_TIMEOUT_S, READ_TIMEOUT_S = 5, 30
+_RESPONSE_BYTES_MAX = 64 * 1024  # ten tags take less than 10 KiB
+_LISTING_BYTES_MAX = 16 * 1024 * 1024  # enough for a thousand keys of 1,024 bytes, each byte encoded as %XX
+_NOT_IMPLEMENTED = 501
+_SENDS_TAG_COUNT = ("minio", "seaweedfs")  # these send an object's tag count regardless of permissions
+_RETRYABLE = (408, 429)  # the 4xx statuses that are worth a retry
+_INVALID_IN_XML = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]|&#x(?:[0-8bcef]|1[0-9a-f]);", re.IGNORECASE)
 _MD5 = re.compile(r'"?[0-9a-f]{32}(?:-\d+)?"?')
 Query = Iterable[tuple[str, str]]
 
 
 class Credentials(NamedTuple):
-    """Of an access key of the service. `token`: of a temporary one."""
+    """The credentials of an access key at the source. `token` is the session token of a temporary key."""
 
     key: str
     secret: str
@@ -50,7 +51,7 @@ class Credentials(NamedTuple):
 
 
 class SourceObject(NamedTuple):
-    """An object in a listing, or a version of it. `removed`: a delete marker."""
+    """An object or object version in a listing of the source. `removed` is true for a delete marker."""
 
     key: str
     size: int
@@ -63,12 +64,12 @@ class SourceObject(NamedTuple):
 
     @property
     def names_content(self) -> bool:
-        """Whether another content would have another tag. Some services have tags that say nothing."""
+        """True if the ETag looks like an MD5, so that it identifies the content. Some services use arbitrary ETags."""
         return _MD5.fullmatch(self.etag) is not None
 
 
 class Answer(NamedTuple):
-    """`headers` have lower-case names."""
+    """An HTTP response of the source service, read into memory. The names in `headers` are lower case."""
 
     status: int
     headers: Mapping[str, str]
@@ -76,17 +77,19 @@ class Answer(NamedTuple):
 
     @property
     def why(self) -> str:
-        """What the service says of an error."""
-        said = re.search("<Message>(.*?)</Message>", self.body.decode(errors="replace"))
-        return said[1][:300] if said else f"HTTP status {self.status}"
+        """The error message in the response body, or the HTTP status if there is none."""
+        match = re.search("<Message>(.*?)</Message>", self.body.decode(errors="replace"))
+        return match[1][:300] if match else f"HTTP status {self.status}"
 
 
 class Gone(DfsError):
-    """An object that was listed does not exist. It was deleted since, or the service lists deleted ones, too."""
+    """A listed object does not exist: it was deleted after the listing, or the service also lists deleted objects."""
 
 
 class Content(NamedTuple):
-    """An object: the headers that describe it, and its bytes. `close`: if they are not read."""
+    """An object being downloaded: its response headers and its data. Call `close` if the data is not read to the
+    end.
+    """
 
     headers: Mapping[str, str]
     blocks: AsyncIterator[bytes]
@@ -95,107 +98,120 @@ class Content(NamedTuple):
 
 class ForeignService:
     def __init__(self, http: ClientSession, endpoint: str, credentials: Credentials, region: str = "") -> None:
-        """`endpoint`: empty for Amazon. `region`: what requests are signed for, unless the service names another."""
-        self._http, self._given, self._credentials = http, endpoint.rstrip("/"), credentials
+        """Create a client for the service at `endpoint`, which is empty for Amazon S3.
+
+        Requests are signed for `region` unless `find_region` discovers a different one.
+        """
+        self._http, self._custom_endpoint, self._credentials = http, endpoint.rstrip("/"), credentials
         self._region, self.key_id = region or "us-east-1", credentials.key
 
     async def find_region(self, bucket: str) -> None:
-        """Learn which region requests for a bucket are signed for.
+        """Discover the region for which requests to `bucket` must be signed.
 
-        Amazon tells it to everybody in `x-amz-bucket-region` (HeadBucket in its API reference), others in their answer
-        to a request that is signed for another one.
+        Amazon returns it in `x-amz-bucket-region` even without authentication (see HeadBucket in its API reference).
+        Other services name it in their error response to a request that is signed for the wrong region.
         """
         from aiohttp import ClientError
 
         try:
-            async with self._http.head(f"{self._given or AMAZON}/{bucket}", allow_redirects=False) as answer:
-                self._region = answer.headers.get("x-amz-bucket-region", "") or self._region
+            async with self._http.head(
+                f"{self._custom_endpoint or AMAZON}/{bucket}", allow_redirects=False
+            ) as response:
+                self._region = response.headers.get("x-amz-bucket-region", "") or self._region
         except (ClientError, TimeoutError):
-            return  # the listing will say why
+            return  # the listing will report the error
         refused = await self.ask("GET", f"/{bucket}", [("location", "")])
         if refused.status in (301, 400, 403) and (named := re.search(rb"<Region>([\w-]{1,64})</Region>", refused.body)):
             self._region = named[1].decode()
 
     @property
     def endpoint(self) -> str:
-        return self._given or f"https://s3.{self._region}.amazonaws.com"
+        return self._custom_endpoint or f"https://s3.{self._region}.amazonaws.com"
 
     async def buckets(self) -> dict[str, int]:
-        """The names of all buckets that the access key may list, and when they were created: ms since 1970."""
-        answer = await self.ask("GET", "/", [], _LISTING_BYTES_MAX)
-        if answer.status != 200:
-            raise DfsError(f"the buckets cannot be listed: {answer.why}")
-        listed = _document(answer.body, "ListAllMyBucketsResult")
+        """Return the buckets that the access key may list, with their creation times in Unix milliseconds."""
+        response = await self.ask("GET", "/", [], _LISTING_BYTES_MAX)
+        if response.status != 200:
+            raise DfsError(f"the buckets cannot be listed: {response.why}")
+        listed = _document(response.body, "ListAllMyBucketsResult")
         found = [bucket for each in listed.all("Buckets") for bucket in each.all("Bucket")]
         return {bucket.get("Name"): _milliseconds(bucket.get("CreationDate")) for bucket in found}
 
     async def created_ms(self, bucket: str) -> int:
-        """0: the service does not tell it."""
+        """Return the bucket's creation time in Unix milliseconds, or 0 if the service does not report it."""
         try:
             return (await self.buckets()).get(bucket, 0)
         except DfsError:
             return 0
 
     async def takes_all_pages(self, bucket: str) -> bool:
-        """Whether web pages of any host may use the bucket. Services other than Amazon allow it by default."""
+        """Return whether the bucket allows CORS requests from any origin, as services other than Amazon do by
+        default.
+        """
         from aiohttp import ClientError
 
         headers = {"origin": "https://any.example.org", "access-control-request-method": "PUT"}
         url = f"{self.endpoint}/{bucket}/any"
         try:
-            async with self._http.options(url, headers=headers, allow_redirects=False) as answer:
-                return answer.headers.get("access-control-allow-origin") in ("*", headers["origin"])
+            async with self._http.options(url, headers=headers, allow_redirects=False) as response:
+                return response.headers.get("access-control-allow-origin") in ("*", headers["origin"])
         except (ClientError, TimeoutError):
             return False
 
     async def ask(
-        self, method: Literal["GET", "HEAD"], path: str, query: Query = (), size_max: int = _ANSWER_BYTES_MAX
+        self, method: Literal["GET", "HEAD"], path: str, query: Query = (), size_max: int = _RESPONSE_BYTES_MAX
     ) -> Answer:
-        """A short answer. One that is longer than `size_max` is cut off. DfsError: there is none."""
+        """Send a request and read its response into memory, stopping once the body exceeds `size_max` bytes.
+
+        Raises DfsError if there is no response or it is interrupted.
+        """
         from aiohttp import ClientError
 
-        async with await self.begin(method, path, query) as answer:
+        async with await self.begin(method, path, query) as response:
             body = bytearray()
             try:
-                async for part in answer.content.iter_any():
+                async for part in response.content.iter_any():
                     body += part
                     if len(body) > size_max:
                         break
             except (ClientError, TimeoutError) as error:
-                raise DfsError(f"the answer breaks off: {type(error).__name__}") from None
-            return Answer(answer.status, _lower(answer.headers), bytes(body))
+                raise DfsError(f"the source's response was interrupted: {type(error).__name__}") from None
+            return Answer(response.status, _lower(response.headers), bytes(body))
 
     async def begin(
         self, method: Literal["GET", "HEAD"], path: str, query: Query = (), headers: Mapping[str, str] | None = None
     ) -> ClientResponse:
-        """An answer whose body is still to come. A busy service is asked again. DfsError: there is no answer."""
+        """Send a request and return the response with its body unread. Network errors and busy responses are retried.
+
+        Raises DfsError if the last attempt gets no response.
+        """
         from aiohttp import ClientError, ClientTimeout
 
-        patience = ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=SILENT_S)
+        timeout = ClientTimeout(total=None, sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S)
         for pause_s in (*AGAIN_S, None):
             try:
-                answer = await self._send(method, path, query, headers or {}, patience)
+                response = await self._send(method, path, query, headers or {}, timeout)
             except (ClientError, TimeoutError) as error:
                 if pause_s is None:
-                    raise DfsError(f"no answer: {type(error).__name__}") from None
+                    raise DfsError(f"no response from the source: {type(error).__name__}") from None
             else:
-                busy = answer.status in _LATER or (answer.status >= 500 and answer.status != _NOT_OFFERED)
+                busy = response.status in _RETRYABLE or (response.status >= 500 and response.status != _NOT_IMPLEMENTED)
                 if pause_s is None or not busy:
-                    return answer
-                answer.release()
+                    return response
+                response.release()
             await asyncio.sleep(pause_s)
         raise AssertionError("the last attempt returns or raises")
 
     async def _send(
-        self, method: str, path: str, query: Query, headers: Mapping[str, str], patience: object
+        self, method: str, path: str, query: Query, headers: Mapping[str, str], timeout: object
     ) -> ClientResponse:
         from yarl import URL
 
         given, raw = urlsplit(self.endpoint), quote(path, safe="/~")
         pairs, token = list(query), self._credentials.token
-        said = {**headers, "host": given.netloc, **({"x-amz-security-token": token} if token else {})}
+        all_headers = {**headers, "host": given.netloc, **({"x-amz-security-token": token} if token else {})}
         signed = signed_headers(
-            SignedRequest(method, f"{given.path}{raw}", pairs, said),
+            SignedRequest(method, f"{given.path}{raw}", pairs, all_headers),
             self._credentials.key,
             self._credentials.secret,
             now_s=time.time(),
@@ -208,12 +224,12 @@ class ForeignService:
             headers={"accept-encoding": "identity", **signed},
             allow_redirects=False,
             auto_decompress=False,
-            timeout=patience,  # type: ignore[arg-type]
+            timeout=timeout,  # type: ignore[arg-type]
         )
 
 
 class ForeignBucket:
-    """One bucket, or what begins with a prefix in it. Keys are named without the prefix."""
+    """A bucket at the source, or the part of it under `prefix`. All keys are relative to the prefix."""
 
     def __init__(self, service: ForeignService, name: str, prefix: str = "") -> None:
         self.service, self.name, self.prefix = service, name, prefix
@@ -222,31 +238,31 @@ class ForeignBucket:
     # -- listings
 
     async def objects(self) -> AsyncIterator[list[SourceObject]]:
-        """All objects, a page at a time. DfsError: they cannot be listed."""
+        """Yield all current objects, one page at a time. Raises DfsError if the listing fails."""
         query, token = [("list-type", "2"), ("encoding-type", "url"), ("prefix", self.prefix)], ""
         while True:
             more = [("continuation-token", token)] if token else []
             page = await self._page([*query, *more], "ListBucketResult")
-            yield [self._found(each, page) for each in page.all("Contents")]
+            yield [self._parse_object(each, page) for each in page.all("Contents")]
             following = page.get("NextContinuationToken")
             if page.get("IsTruncated") != "true" or not following or following == token:
                 return
             token = following
 
     async def versions(self) -> AsyncIterator[list[SourceObject]]:
-        """The versions of each key, oldest first. DfsError: they cannot be listed."""
+        """Yield the versions of each key as one list, oldest first. Raises DfsError if the listing fails."""
         query, markers = [("versions", ""), ("encoding-type", "url"), ("prefix", self.prefix)], ("", "")
-        waiting: dict[str, list[SourceObject]] = {}  # by key: some services list all delete markers behind all versions
+        waiting: dict[str, list[SourceObject]] = {}  # by key; some services list delete markers after all versions
         while True:
             more = [("key-marker", markers[0]), ("version-id-marker", markers[1])] if markers[0] else []
             page = await self._page([*query, *more], "ListVersionsResult")
             for each in page.inner:
                 if each.name in ("Version", "DeleteMarker"):
-                    found = self._found(each, page)
+                    found = self._parse_object(each, page)
                     waiting.setdefault(found.key, []).append(found)
             following = (_decoded(page.get("NextKeyMarker"), page), page.get("NextVersionIdMarker"))
             ends = page.get("IsTruncated") != "true" or not following[0] or following == markers
-            last = "" if ends else max(waiting, default="")  # it may go on
+            last = "" if ends else max(waiting, default="")  # this key may continue on the next page
             for key in [key for key in waiting if ends or key != last]:
                 yield _oldest_first(waiting.pop(key))
             if ends:
@@ -254,12 +270,12 @@ class ForeignBucket:
             markers = following
 
     async def _page(self, query: Query, name: str) -> Element:
-        answer = await self.service.ask("GET", f"/{self.name}", query, _LISTING_BYTES_MAX)
-        if answer.status != 200:
-            raise DfsError(f"the objects cannot be listed: {answer.why}")
-        return _document(answer.body, name)
+        response = await self.service.ask("GET", f"/{self.name}", query, _LISTING_BYTES_MAX)
+        if response.status != 200:
+            raise DfsError(f"the objects cannot be listed: {response.why}")
+        return _document(response.body, name)
 
-    def _found(self, element: Element, page: Element) -> SourceObject:
+    def _parse_object(self, element: Element, page: Element) -> SourceObject:
         try:
             return SourceObject(
                 _decoded(element.get("Key"), page)[len(self.prefix) :],
@@ -272,39 +288,43 @@ class ForeignBucket:
                 element.get("IsLatest") == "true",
             )
         except ValueError:
-            raise DfsError("the objects cannot be listed: the service answers in another format") from None
+            raise DfsError("the objects cannot be listed: the source's response is malformed") from None
 
     # -- objects
 
     async def head(self, found: SourceObject) -> Answer:
-        """What describes an object."""
-        async with await self._begin("HEAD", found) as answer:
-            return Answer(answer.status, _lower(answer.headers))
+        """Send a HEAD request for the object and return the response."""
+        async with await self._begin("HEAD", found) as response:
+            return Answer(response.status, _lower(response.headers))
 
     async def exists(self, key: str) -> bool:
-        """DfsError: the service does not say it now."""
-        answer = await self.head(SourceObject(key, 0, "", 0))
-        if answer.status not in (200, 404):
-            raise DfsError(answer.why)
-        return answer.status == 200
+        """Return whether the object exists. Raises DfsError if the response is neither 200 nor 404."""
+        response = await self.head(SourceObject(key, 0, "", 0))
+        if response.status not in (200, 404):
+            raise DfsError(response.why)
+        return response.status == 200
 
     async def content(self, found: SourceObject) -> Content:
-        """An object. DfsError, also while its bytes arrive: it cannot be read now."""
-        answer = await self._begin("GET", found)
-        await _check(answer, 200)
-        return Content(_lower(answer.headers), self._blocks(found, answer), answer.close)
+        """Start downloading an object.
 
-    async def _blocks(self, found: SourceObject, answer: ClientResponse) -> AsyncIterator[bytes]:
-        """The bytes of an object. After an interruption, the rest is asked for."""
+        Raises Gone if it does not exist, and DfsError if it cannot be read. Iterating over its blocks can raise these
+        too.
+        """
+        response = await self._begin("GET", found)
+        await _expect_status(response, 200)
+        return Content(_lower(response.headers), self._blocks(found, response), response.close)
+
+    async def _blocks(self, found: SourceObject, response: ClientResponse) -> AsyncIterator[bytes]:
+        """Yield the object's data in blocks. After an interruption, resume with a range request."""
         from aiohttp import ClientError
 
-        tag = answer.headers.get("etag", "")
+        tag = response.headers.get("etag", "")
         size, block = 0, bytearray()
         while True:
             before = size
             try:
-                async with answer:
-                    async for part in answer.content.iter_any():
+                async with response:
+                    async for part in response.content.iter_any():
                         size += len(part)
                         block += part
                         if len(block) >= BLOCK_BYTES:
@@ -315,9 +335,9 @@ class ForeignBucket:
                 return
             except (ClientError, TimeoutError) as error:
                 if size == before or not tag:
-                    raise DfsError(f"its bytes do not arrive: {type(error).__name__}") from None
-            answer = await self._begin("GET", found, {"range": f"bytes={size}-", "if-match": tag})
-            await _check(answer, 206)
+                    raise DfsError(f"the download from the source failed: {type(error).__name__}") from None
+            response = await self._begin("GET", found, {"range": f"bytes={size}-", "if-match": tag})
+            await _expect_status(response, 206)
 
     async def _begin(
         self, method: Literal["GET", "HEAD"], found: SourceObject, headers: Mapping[str, str] | None = None
@@ -329,58 +349,63 @@ class ForeignBucket:
         return f"/{self.name}/{self.prefix}{found.key}"
 
     async def tags(self, found: SourceObject, headers: Mapping[str, str]) -> str | None:
-        """The tags of an object as its attribute has them; empty: it has none. `headers`: those that describe it.
+        """Return an object's tags in the form of its tagging attribute, or "" if it has none.
 
-        None: the service refuses to tell them, and would do so again. DfsError: they cannot be read now.
+        `headers` are the object's response headers. Returns None if the service permanently denies access to the tags.
+        Raises DfsError if they cannot be read at the moment.
 
-        Amazon sends the header `x-amz-tagging-count` only to keys that may read the tags (HeadObject in its API
-        reference). Only the question for them tells whether the key may. It names the version, without which SeaweedFS
-        needs seconds for an object that is older than the versioning of its bucket.
+        Amazon sends the header `x-amz-tagging-count` only to access keys that may read the tags (see HeadObject in its
+        API reference), so only a request for the tags shows whether there are any. The request names the version;
+        without that, SeaweedFS takes seconds for an object that predates the versioning of its bucket.
         """
         count = headers.get("x-amz-tagging-count", "0")
-        if count == "0" and headers.get("server", "").lower().startswith(_COUNTING):
+        if count == "0" and headers.get("server", "").lower().startswith(_SENDS_TAG_COUNT):
             return ""
         version = headers.get("x-amz-version-id", "")
         query = [("tagging", ""), *([("versionId", version)] if version else [])]
-        answer = await self.service.ask("GET", self._path(found), query)
-        if answer.status < 300 and (tags := _tags_in(answer.body)) is not None:
+        response = await self.service.ask("GET", self._path(found), query)
+        if response.status < 300 and (tags := _tags_in(response.body)) is not None:
             return tags
-        if answer.status == 403:
+        if response.status == 403:
             return None
-        if answer.status < 300 or (400 <= answer.status < 500 and answer.status not in _LATER) or answer.status == 501:
-            if count == "0":  # some services do not know this question, and send the object itself
+        if (
+            response.status < 300
+            or (400 <= response.status < 500 and response.status not in _RETRYABLE)
+            or response.status == 501
+        ):
+            if count == "0":  # some services do not support `?tagging` and send the object itself
                 return ""
-            if answer.status >= 300:
+            if response.status >= 300:
                 return None
-        raise DfsError(f"its tags cannot be read: {answer.why}")
+        raise DfsError(f"its tags cannot be read: {response.why}")
 
     # -- settings
 
     async def has_versions(self) -> bool:
-        """Whether the bucket has or had versioning. Services without it cannot list versions."""
-        answer = await self.setting("versioning")
-        return answer.status == 200 and b"<Status>" in answer.body
+        """Return whether versioning is or was enabled. Services without versioning cannot list versions."""
+        response = await self.setting("versioning")
+        return response.status == 200 and b"<Status>" in response.body
 
     async def setting(self, what: str) -> Answer:
-        """The answer to a question for a subresource of the bucket."""
+        """Request the bucket subresource `what`, such as "cors", and return the response."""
         return await self.service.ask("GET", f"/{self.name}", [(what, "")])
 
     async def quota_bytes(self) -> int:
-        """The quota that MinIO has for the bucket; 0: none, or the access key may not read it."""
-        answer = await self.service.ask("GET", "/minio/admin/v3/get-bucket-quota", [("bucket", self.name)])
+        """Return the bucket's MinIO quota in bytes, or 0 if there is none or the access key may not read it."""
+        response = await self.service.ask("GET", "/minio/admin/v3/get-bucket-quota", [("bucket", self.name)])
         try:
-            told = json.loads(answer.body) if answer.status == 200 else {}
-            return int(told.get("quota", 0)) or int(told.get("size", 0))
+            quota = json.loads(response.body) if response.status == 200 else {}
+            return int(quota.get("quota", 0)) or int(quota.get("size", 0))
         except (ValueError, AttributeError, TypeError):
             return 0
 
 
 def _milliseconds(date: str) -> int:
-    """DfsError: it is none."""
+    """Convert an ISO 8601 date to Unix milliseconds. Raises DfsError if it is malformed."""
     try:
         return round(datetime.fromisoformat(date).timestamp() * 1000)
     except ValueError:
-        raise DfsError(f"the service has a date in another format: {date[:40]!r}") from None
+        raise DfsError(f"the source sent a malformed date: {date[:40]!r}") from None
 
 
 def _lower(headers: Mapping[str, str]) -> dict[str, str]:
@@ -392,7 +417,11 @@ def _version(found: SourceObject) -> list[tuple[str, str]]:
 
 
 def _oldest_first(versions: list[SourceObject]) -> list[SourceObject]:
-    """Listings have the newest version first, perhaps with dates in seconds. The ids of another dfs count up."""
+    """Sort the versions of one key, which the listing has newest first, from oldest to newest.
+
+    Dates may have only whole seconds. Ties are broken by `is_latest`, then by numeric version id (the ids of another
+    dfs cluster increase), then by the order of the listing.
+    """
     versions.reverse()
     return sorted(
         versions,
@@ -405,33 +434,36 @@ def _oldest_first(versions: list[SourceObject]) -> list[SourceObject]:
 
 
 def _decoded(text: str, page: Element) -> str:
-    """A key as a page of a listing has it."""
+    """Decode a key from a listing page, which may be URL-encoded."""
     return unquote_plus(text, errors="surrogateescape") if page.get("EncodingType") == "url" else text
 
 
 def _document(body: bytes, name: str) -> Element:
-    """A name with characters that XML cannot have is read with others, so that only its object is not found."""
+    """Parse an XML response whose root element is `name`. Raises DfsError if it is malformed.
+
+    Characters that XML forbids are replaced, so that a key with one fails only that object and not the whole listing.
+    """
     try:
         return read(body, name)
     except S3Error:
-        with_others = _UNWRITABLE.sub("\N{REPLACEMENT CHARACTER}".encode(), body)
+        sanitized = _INVALID_IN_XML.sub("\N{REPLACEMENT CHARACTER}".encode(), body)
     try:
-        return read(with_others, name)
+        return read(sanitized, name)
     except (S3Error, ValueError):
-        raise DfsError(f"the service answers in another format than {name}") from None
+        raise DfsError(f"the source's response is not a valid {name} document") from None
 
 
-async def _check(answer: ClientResponse, status: int) -> None:
-    """DfsError: the answer has another status."""
-    if answer.status != status:
-        async with answer:
-            why = Answer(answer.status, {}, await answer.content.read(_ANSWER_BYTES_MAX)).why
-        raise (Gone if answer.status == 404 else DfsError)(why)
+async def _expect_status(response: ClientResponse, status: int) -> None:
+    """Raise DfsError unless the response has the status `status`. For a 404, the error is Gone."""
+    if response.status != status:
+        async with response:
+            why = Answer(response.status, {}, await response.content.read(_RESPONSE_BYTES_MAX)).why
+        raise (Gone if response.status == 404 else DfsError)(why)
 
 
 def _tags_in(data: bytes) -> str | None:
-    """None: this is no document with tags."""
+    """Parse a Tagging document into the form of the tagging attribute. Returns None if it is invalid or too large."""
     try:
-        return written_tags(read_tags(read(data, "Tagging"), "object")) if len(data) <= _ANSWER_BYTES_MAX else None
+        return written_tags(read_tags(read(data, "Tagging"), "object")) if len(data) <= _RESPONSE_BYTES_MAX else None
     except S3Error:
         return None

@@ -1,4 +1,4 @@
-"""Compares a bucket with what was made of it here, and names each difference."""
+"""`dfs-core import --verify`: compare a source bucket with its imported copy, and report each difference."""
 
 from __future__ import annotations
 
@@ -22,85 +22,93 @@ _NOT_COMPARED = {
     "x-amz-checksum-type",
     TAGGING,
     *checksums.HEADERS,
-}  # they follow from the content, or have own rules
+}  # derived from the content, or compared separately
 
 
 class Comparison(Versions):
-    """It looks for objects as an import does, and changes nothing."""
+    """An importer that walks the source like an import, but only reports differences and changes nothing."""
 
     every_version = False
 
     async def copy(self) -> None:
-        """Compare all objects there with those here."""
+        """Compare all objects at the source with their local copies. This override copies nothing."""
         await (super().copy() if self.every_version else Objects.copy(self))
 
-    async def _bring(self, found: SourceObject) -> None:
-        here = await self.newest(self.key_of(found.key))
-        if here is None or here.removed:
-            await self._headers(found)  # Gone: it is not there, either
-        await self._compare_all([here] if here else [], [found])
+    async def _import_object(self, found: SourceObject) -> None:
+        local = await self.newest(self.key_of(found.key))
+        if local is None or local.removed:
+            await self._headers(found)  # raises Gone if the source does not have it either
+        await self._compare_all([local] if local else [], [found])
 
-    async def _bring_all(self, there: Sequence[SourceObject]) -> None:
-        here = await self.all_of(self.key_of(there[0].key))
+    async def _import_versions(self, source_versions: Sequence[SourceObject]) -> None:
+        local = await self.all_of(self.key_of(source_versions[0].key))
         spans = self.bucket.spans if self.bucket else ()
-        shown: Collection[int] = visible(spans, [(entry.version, entry.removed) for entry in reversed(here)])
-        await self._compare_all([entry for entry in here if entry.version in shown], there)
+        shown: Collection[int] = visible(spans, [(entry.version, entry.removed) for entry in reversed(local)])
+        await self._compare_all([entry for entry in local if entry.version in shown], source_versions)
 
-    async def _compare_all(self, here: Sequence[KeyEntry], there: Sequence[SourceObject]) -> None:
-        key = there[0].key
-        if [entry.removed for entry in here] != [found.removed for found in there]:
-            what = "is not here" if not here or here[-1].removed > there[-1].removed else "has other versions here"
-            self._differ(key, what)
+    async def _compare_all(self, local: Sequence[KeyEntry], source_versions: Sequence[SourceObject]) -> None:
+        key = source_versions[0].key
+        if [entry.removed for entry in local] != [found.removed for found in source_versions]:
+            what = (
+                "is missing locally"
+                if not local or local[-1].removed > source_versions[-1].removed
+                else "has different versions"
+            )
+            self._report_difference(key, what)
             return
-        different = [what for pair in zip(here, there, strict=True) for what in await self._compare(*pair)]
+        different = [what for pair in zip(local, source_versions, strict=True) for what in await self._compare(*pair)]
         if different:
-            self._differ(key, f"has {', '.join(dict.fromkeys(different))} here")
+            self._report_difference(key, f"differs from the source in {', '.join(dict.fromkeys(different))}")
         else:
             self.done.known += 1
 
-    def _differ(self, key: str, what: str) -> None:
+    def _report_difference(self, key: str, what: str) -> None:
         self.done.different += 1
-        self._say(f"{key}: {what}")
+        self._report(f"{key}: {what}")
 
-    async def _compare(self, here: KeyEntry, found: SourceObject) -> list[str]:
-        """In what both differ."""
+    async def _compare(self, local: KeyEntry, found: SourceObject) -> list[str]:
+        """Return the aspects (content, metadata, tags, mtime, lock) in which a local version differs from its
+        source.
+        """
         if found.removed:
             return []
         headers = await self._headers(found)
         tags = await self._tags(found, headers)
-        named = {name: text for name, text in here.attributes.items() if not name.startswith("dfs-")}
+        named = {name: text for name, text in local.attributes.items() if not name.startswith("dfs-")}
         lock = told_lock(headers)
         until_ms = int(lock.until.timestamp() * 1000) if lock.until else 0
-        locked = await self._client.find_lock(here.version) if self.locked else None
+        locked = await self._client.find_lock(local.version) if self.locked else None
         wrong = {
-            "another content": not await self._has_content(here, found, headers.get("etag", "").strip('"')),
-            "other metadata": told(headers) != {name: named[name] for name in named.keys() - _NOT_COMPARED},
-            "other tags": tags is not None and tags_of({TAGGING: tags}) != tags_of(here.attributes),
-            "another date": int(here.attributes.get(MODIFIED, here.mtime_ns // 1_000_000)) // 1000
+            "content": not await self._has_content(local, found, headers.get("etag", "").strip('"')),
+            "metadata": told(headers) != {name: named[name] for name in named.keys() - _NOT_COMPARED},
+            "tags": tags is not None and tags_of({TAGGING: tags}) != tags_of(local.attributes),
+            "mtime": int(local.attributes.get(MODIFIED, local.mtime_ns // 1_000_000)) // 1000
             != found.modified_ms // 1000,
-            "another lock": locked is not None
+            "lock": locked is not None
             and (locked.mode or "-", locked.until_ms, locked.hold) != (lock.mode, until_ms, lock.hold == 1),
         }
         return [what for what, differs in wrong.items() if differs]
 
-    async def _has_content(self, here: KeyEntry, found: SourceObject, tag: str) -> bool:
-        """Whether the bytes are equal. Only an MD5 tells it without reading them again."""
-        if "-" not in tag and found.names_content and here.attributes.get("etag") == tag:
+    async def _has_content(self, local: KeyEntry, found: SourceObject, tag: str) -> bool:
+        """Return whether both have the same content. Unless matching MD5 ETags prove it, download and hash the
+        object.
+        """
+        if "-" not in tag and found.names_content and local.attributes.get("etag") == tag:
             return True
-        content, hasher = await self._there.content(found), blake3()
+        content, hasher = await self._source.content(found), blake3()
         async for block in content.blocks:
             hasher.update(block)
-        return hasher.hexdigest() == here.hash
+        return hasher.hexdigest() == local.hash
 
     async def look_for_gone(self) -> None:
-        """Name what is only here."""
+        """Report the local objects that do not exist at the source."""
         after = ""
         while True:
             page = await self._client.page_keys(f"{self._folder}/", after, folders=True)
             for entry in page.entries:
                 key = object_key(entry.key.removeprefix(self._folder))
                 if entry.key != f"{self._folder}/{FOLDER_PART}" and hash(key) not in self._seen:
-                    self._differ(key, "is only here")
+                    self._report_difference(key, "does not exist at the source")
             after = page.after
             if not after:
                 return

@@ -1,7 +1,7 @@
-"""Copies the versions of objects in their order, with delete markers.
+"""Import all versions of each object in order, including delete markers.
 
-S3 cannot insert a version between others. So those that are here are compared with those there from the oldest one on,
-and what is missing is added at the end.
+S3 cannot insert a version between others. The local versions are therefore matched against the source's from the oldest
+onwards, and the missing ones are appended.
 """
 
 from __future__ import annotations
@@ -18,49 +18,49 @@ from dfs_core.s3_import.source import SourceObject
 
 
 class Versions(Objects):
-    """As `Objects`, for a bucket with versioning."""
+    """An importer that copies every version and delete marker of a versioned bucket, not just the current objects."""
 
     async def survey(self) -> None:
-        async for versions in self._there.versions():
+        async for versions in self._source.versions():
             for found in versions:
                 if not found.removed and (why := self.why_not(found)):
                     self.done.refuse(found.key, why)
 
     async def copy(self) -> None:
-        some: list[list[SourceObject]] = []
-        async for versions in self._there.versions():
+        batch: list[list[SourceObject]] = []
+        async for versions in self._source.versions():
             self._seen.add(hash(versions[0].key))
-            some.append([found for found in versions if found.removed or not self.why_not(found)])
-            if len(some) == 1000:
-                await self._copy_some(some)
-                some = []
-        await self._copy_some(some)
+            batch.append([found for found in versions if found.removed or not self.why_not(found)])
+            if len(batch) == 1000:
+                await self._copy_batch(batch)
+                batch = []
+        await self._copy_batch(batch)
 
-    async def _copy_some(self, keys: Sequence[list[SourceObject]]) -> None:
-        await self.together(self._key(versions) for versions in keys if versions and versions[0].key)
+    async def _copy_batch(self, keys: Sequence[list[SourceObject]]) -> None:
+        await self.together(self._import_key(versions) for versions in keys if versions and versions[0].key)
 
-    async def _key(self, versions: list[SourceObject]) -> None:
+    async def _import_key(self, versions: list[SourceObject]) -> None:
         try:
-            await self._bring_all(versions)
+            await self._import_versions(versions)
         except VersionChanged:
-            self._keep(versions[-1], "changed")
-        except (DfsError, S3Error, OSError) as error:  # the later ones would come in a wrong order
+            self._skip_local_change(versions[-1], "changed")
+        except (DfsError, S3Error, OSError) as error:  # stop here, or later versions would be stored out of order
             self.fail(versions[-1], error)
 
-    async def _bring_all(self, there: Sequence[SourceObject]) -> None:
-        key = self.key_of(there[0].key)
-        here = await self.all_of(key)
-        matched, known, surplus = _compared(here, there)
+    async def _import_versions(self, source_versions: Sequence[SourceObject]) -> None:
+        key = self.key_of(source_versions[0].key)
+        local = await self.all_of(key)
+        matched, known, surplus = _match_versions(local, source_versions)
         self.done.known += known
-        rest = there[known:]
-        behind = here[matched:]
-        if rest and any(not is_import(entry, there[0].key) for entry in behind):
+        rest = source_versions[known:]
+        unmatched = local[matched:]
+        if rest and any(not is_import(entry, source_versions[0].key) for entry in unmatched):
             if not self._replace:
-                self._keep(there[-1], "changed")
+                self._skip_local_change(source_versions[-1], "changed")
                 return
-        elif not rest and here and not here[-1].removed and is_same(here[-1], there[-1]):
-            await self.describe(here[-1], there[-1])
-        current = here[-1].version if here and not here[-1].removed else 0
+        elif not rest and local and not local[-1].removed and is_same(local[-1], source_versions[-1]):
+            await self.describe(local[-1], source_versions[-1])
+        current = local[-1].version if local and not local[-1].removed else 0
         for found in rest:
             if found.removed:
                 await self._client.mark_removed(key, current)
@@ -68,13 +68,13 @@ class Versions(Objects):
                 self.done.copied += 1
             else:
                 current = (await self.store(found, current)).version
-        await self._end_versions(key, [*surplus, *behind] if rest else surplus)
+        await self._handle_deleted_versions(key, [*surplus, *unmatched] if rest else surplus)
 
-    async def _replace_description(self, here: KeyEntry, attributes: Mapping[str, str], lock: RequestedLock) -> None:
-        """S3 makes no new version for this."""
-        await super()._replace_description(here, attributes, lock)
-        with suppress(Refused):  # it is locked
-            await self._client.forget(here.key, here.version)
+    async def _replace_metadata(self, local: KeyEntry, attributes: Mapping[str, str], lock: RequestedLock) -> None:
+        """Replace the metadata and delete the superseded version, since in S3 this change creates no new version."""
+        await super()._replace_metadata(local, attributes, lock)
+        with suppress(Refused):  # the old version is locked
+            await self._client.forget(local.key, local.version)
 
     async def look_for_gone(self) -> None:
         for removed in (False, True):
@@ -83,21 +83,23 @@ class Versions(Objects):
                 page = await self._client.page_keys(f"{self._folder}/", after, removed=removed, folders=True)
                 keys = {entry.key: object_key(entry.key.removeprefix(self._folder)) for entry in page.entries}
                 await self.together(
-                    self._end_all(key, there) for key, there in keys.items() if there and hash(there) not in self._seen
+                    self._handle_deleted_key(key, source_key)
+                    for key, source_key in keys.items()
+                    if source_key and hash(source_key) not in self._seen
                 )
                 after = page.after
                 if not after:
                     break
 
-    async def _end_all(self, key: str, there: str) -> None:
+    async def _handle_deleted_key(self, key: str, source_key: str) -> None:
         try:
-            if not await self._there.exists(there):  # otherwise it has come since
-                await self._end_versions(key, await self.all_of(key))
+            if not await self._source.exists(source_key):  # otherwise it was created after the listing
+                await self._handle_deleted_versions(key, await self.all_of(key))
         except (DfsError, OSError) as error:
-            self.fail(SourceObject(there, 0, "", 0), error)
+            self.fail(SourceObject(source_key, 0, "", 0), error)
 
     async def all_of(self, key: str) -> list[KeyEntry]:
-        """The versions of a key here, oldest first."""
+        """Return all local versions and removals of `key`, oldest first."""
         found: list[KeyEntry] = []
         before = 0
         while True:
@@ -111,10 +113,12 @@ class Versions(Objects):
                 break
         return [entry for entry in reversed(found) if entry.key == key]
 
-    async def _end_versions(self, key: str, entries: Sequence[KeyEntry]) -> None:
-        """Delete versions that an import stored and nobody has there any more, or count them."""
+    async def _handle_deleted_versions(self, key: str, entries: Sequence[KeyEntry]) -> None:
+        """Handle imported versions that no longer exist at the source: delete them if `delete` is set, or count
+        them.
+        """
         for entry in entries:
-            if entry.removed or not self._is_in_place(entry):
+            if entry.removed or not self._is_original_import(entry):
                 continue
             if not self._delete:
                 self.done.gone += 1
@@ -123,23 +127,27 @@ class Versions(Objects):
             self.done.removed += 1
 
 
-def _compared(here: Sequence[KeyEntry], there: Sequence[SourceObject]) -> tuple[int, int, list[KeyEntry]]:
-    """Up to where both have the same versions: the number of entries here and of versions there. With it the entries
-    before that which are gone there.
+def _match_versions(
+    local: Sequence[KeyEntry], source_versions: Sequence[SourceObject]
+) -> tuple[int, int, list[KeyEntry]]:
+    """Match the local versions of a key against the source's versions, oldest first, up to the first missing one.
+
+    Returns the number of local entries consumed, the number of source versions matched, and the local entries that no
+    longer exist at the source.
     """
     at, surplus = 0, list[KeyEntry]()
-    for number, found in enumerate(there):
-        match = next((i for i in range(at, len(here)) if _is_version(here[i], found)), None)
+    for number, found in enumerate(source_versions):
+        match = next((i for i in range(at, len(local)) if _is_version(local[i], found)), None)
         if match is None:
             return at, number, surplus
-        surplus += here[at:match]
+        surplus += local[at:match]
         at = match + 1
-        while at < len(here) and here[at].attributes.get(VERSION_THERE) == found.version_id:
-            at += 1  # the same version with other tags, since the one before is locked
-    return at, len(there), [*surplus, *here[at:]]
+        while at < len(local) and local[at].attributes.get(VERSION_THERE) == found.version_id:
+            at += 1  # the same version with updated tags; its predecessor is locked and could not be deleted
+    return at, len(source_versions), [*surplus, *local[at:]]
 
 
-def _is_version(here: KeyEntry, found: SourceObject) -> bool:
+def _is_version(local: KeyEntry, found: SourceObject) -> bool:
     if found.removed:
-        return here.removed
-    return is_same(here, found) and here.attributes.get(VERSION_THERE, found.version_id) == found.version_id
+        return local.removed
+    return is_same(local, found) and local.attributes.get(VERSION_THERE, found.version_id) == found.version_id

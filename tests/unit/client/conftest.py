@@ -20,7 +20,7 @@ __all__ = ("own_world", "world", "world_of_file")
 
 @pytest.fixture(autouse=True)
 def own_record(tmp_path_factory, monkeypatch):
-    """What this client has seen is written down for this test alone."""
+    """Give each test its own client state databases."""
     home = tmp_path_factory.mktemp("home")
     monkeypatch.setenv("DFS_HOME", str(home))
     return home / RECORD_FOLDER / RECORD_NAME
@@ -28,7 +28,7 @@ def own_record(tmp_path_factory, monkeypatch):
 
 @pytest.fixture
 def folder(tmp_path):
-    """An empty one."""
+    """An empty directory."""
     (tmp_path / "tree").mkdir()
     return tmp_path / "tree"
 
@@ -37,7 +37,7 @@ _ticks = iter(range(1_600_000_000, 2**31))
 
 
 def write(path, data=b"content", *, when_ns=0):
-    """A file with a time of its own, since real files are rarely written twice within one tick of the clock."""
+    """Write a file with a distinct mtime, since real files are rarely written twice within one clock tick."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(data if isinstance(data, bytes) else data.encode())
     when_ns = when_ns or next(_ticks) * 10**9 + 5
@@ -52,7 +52,7 @@ def fill(folder, *names):
 
 
 class Watcher:
-    """Writes down what it is told of stored, retrieved and synchronised files."""
+    """Records the notifications about uploaded, downloaded and synced files."""
 
     def __init__(self) -> None:
         self.done = []  # keys, or steps of `sync`
@@ -105,7 +105,7 @@ def on_disk(folder):
 
 @pytest.fixture(autouse=True)
 def short_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Where no leader comes back, a test need not wait for it as long as a person."""
+    """Shorten the wait for a new leader, for tests in which none is elected."""
     monkeypatch.setattr(common, "LEADER_BACK_S", 0.5)
 
 
@@ -115,7 +115,7 @@ both_ways = pytest.mark.parametrize("client", [True, False], ids=["lent", "sent"
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def client(world, request):
-    """Its node has no keys."""
+    """A client whose node has no keys."""
     await world.use_large_chunks()
     takes_files = getattr(request, "param", True)
     with nullcontext() if takes_files else patch.object(PassedFiles, "receive", AsyncMock()):
@@ -150,7 +150,7 @@ async def names(client: Client) -> list[str]:
 
 
 def damage(world):
-    """Other bytes of files arrive than were stored."""
+    """Make downloads fail the hash check."""
     replace = msgspec.structs.replace
     world.changes[FileFollows] = lambda reply: replace(reply, entry=replace(reply.entry, hash="ab" * 32))
 

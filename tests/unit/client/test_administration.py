@@ -1,4 +1,4 @@
-"""The calls for administrators."""
+"""The administrative methods of `Client`."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Groups of files on slow links: they take as long as they take, also after a lost link."""
+"""Batches of files on slow connections have no deadline, even when they are retried after a lost connection."""
 
 import asyncio
 import os
@@ -16,13 +16,13 @@ FILES = [SmallFile(key, os.urandom(16), 5, 0o600, key.encode()) for key in ("t/1
 
 @pytest.fixture(autouse=True)
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The deadlines pass at once, beside a node that takes longer."""
+    """Make the deadlines much shorter than the time that the node takes to reply."""
     monkeypatch.setattr(batch, "REQUEST_TIMEOUT_S", 0.05)
     for module in (upload, batch):
         monkeypatch.setattr(module, "SETTLE_TIMEOUT_S", 0.3, raising=False)
 
 
-async def test_a_slow_group_is_stored_with_one_request(client, world):
+async def test_a_slow_batch_is_stored_with_one_request(client, world):
     asyncio.get_running_loop().call_later(0.5, world.hold(StoreFiles).set)
     assert all(isinstance(one, FileStored) for one in await client.store_files(FILES))
     assert len(world.asked(StoreFiles)) == 1
@@ -50,7 +50,7 @@ async def test_a_silent_link_counts_as_a_lost_one(client, monkeypatch):
     assert errors == []
 
 
-async def test_a_slow_group_is_retrieved_with_one_request(client, world, put):
+async def test_a_slow_batch_is_retrieved_with_one_request(client, world, put):
     entry = await put("t/1", b"tea")
     asyncio.get_running_loop().call_later(0.2, world.hold(RetrieveFiles).set)
     assert [one.content for one in await client.retrieve_files([entry])] == [b"tea"]

@@ -18,7 +18,7 @@ from tests.world import World
 
 @pytest.fixture(scope="module")
 def control(tmp_path_factory):
-    """Where a node listens that another thread serves, as a test without a loop needs it."""
+    """The control socket of a node that runs in another thread, for tests without an event loop."""
     running = World.running(tmp_path_factory.mktemp("world"))
     world = run(running.__aenter__())
     run(world.client.store("photos/1", b"one"))
@@ -42,7 +42,7 @@ def test_files_are_stored_listed_and_retrieved(control, tmp_path):
             client.retrieve("none")
 
 
-def test_a_closed_client_says_so_and_a_wrong_key_what_it_is(control):
+def test_a_closed_client_and_a_wrong_key_raise_clear_errors(control):
     with SyncClient.connect(control) as client:
         for call in (client.retrieve, client.stat, client.remove, lambda key: client.store(key, b""), client.page_keys):
             with pytest.raises(TypeError, match=r"str\b.*, not .*photos"):
@@ -76,7 +76,7 @@ def test_an_open_file_is_read_in_blocks_and_not_in_lines(control):
         assert client.retrieve("a") == b"1\n" * 5
 
 
-async def test_the_synchronous_client_works_inside_a_running_loop(control):
+async def test_the_blocking_client_works_inside_a_running_loop(control):
     with SyncClient.connect(control) as client:
         assert client.retrieve("photos/1") == b"one"
 

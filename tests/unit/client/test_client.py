@@ -1,4 +1,4 @@
-"""Connecting, lost links, and the calls for keys."""
+"""Connecting, reconnecting, and the methods that list and change keys."""
 
 import asyncio
 from functools import partial
@@ -56,7 +56,7 @@ async def test_watch_yields_events_until_the_node_ends_it(world):
     assert [event async for event in world.client.watch()] == []
 
 
-async def test_an_older_node_that_cannot_list_missed_changes_says_so(world, monkeypatch):
+async def test_watching_since_a_version_is_refused_by_an_older_node(world, monkeypatch):
     monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 5)
     async with Client.connect(world.control) as client:
         assert await anext(client.watch())
@@ -104,7 +104,7 @@ async def test_in_a_local_cluster_the_first_node_that_answers_is_used(world, tmp
         await Client.connect()
 
 
-def test_only_errors_of_the_own_link_are_about_the_node():
+def test_only_errors_of_the_clients_link_name_the_node():
     link = SimpleNamespace(name="/some/long/path/control.sock")
     for node, said in ((link.name, "the node"), ("ab" * 32, "abababababab")):
         with pytest.raises(PeerUnreachable, match=f"^{said}: gone$"), naming_loss(link):

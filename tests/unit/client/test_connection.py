@@ -1,4 +1,4 @@
-"""Repeating calls after lost links."""
+"""Retrying calls after a lost connection."""
 
 from types import SimpleNamespace
 

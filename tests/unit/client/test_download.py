@@ -1,4 +1,4 @@
-"""Retrieving files and symbolic links: checked content, interrupted runs, and links that lead out of the folder."""
+"""Downloading files and symlinks: verified content, resumed downloads, and symlinks that escape the directory."""
 
 import asyncio
 import os
@@ -58,7 +58,7 @@ async def test_a_file_is_stored_and_retrieved_completely_with_its_time_and_permi
     got = bytearray()
 
     def write(block: memoryview) -> int:
-        taken = block[:70_001]  # as a pipe takes what it has room for
+        taken = block[:70_001]  # like a pipe, which accepts only what fits
         got.extend(taken)
         return len(taken)
 
@@ -80,7 +80,7 @@ async def test_a_view_stays_as_it_is_until_the_next_one_is_requested(client, put
 
 @both_ways
 @pytest.mark.parametrize("size", [5 * MIB, 3 * MIB], ids=["", "in its last message"])
-async def test_an_interrupted_retrieve_continues(client, world, put, tmp_path, size):
+async def test_an_interrupted_download_resumes(client, world, put, tmp_path, size):
     data = os.urandom(size)
     await put("k", data)
     world.cut_after = size - 2 * MIB
@@ -112,7 +112,7 @@ async def test_a_partial_file_is_used_only_if_the_content_begins_so(client, put,
     assert (done.resumed, seen[-1], leftovers(tmp_path)) == (resumed, 2 * MIB, [])
 
 
-async def test_a_resumed_retrieve_keeps_its_version(client, world, put, tmp_path):
+async def test_a_resumed_download_keeps_its_version(client, world, put, tmp_path):
     data = os.urandom(3 * MIB)
     entry = await put("k", data)
     (tmp_path / partial_name("out", entry.hash)).write_bytes(data[:MIB])
@@ -123,7 +123,7 @@ async def test_a_resumed_retrieve_keeps_its_version(client, world, put, tmp_path
 
 
 @both_ways
-async def test_a_cancelled_retrieve_keeps_its_partial_file_and_the_link(client, put, tmp_path):
+async def test_a_cancelled_download_keeps_its_partial_file_and_the_link(client, put, tmp_path):
     data = os.urandom(7 * MIB)
     await put("k", data)
 
@@ -144,7 +144,7 @@ async def test_a_cancelled_retrieve_keeps_its_partial_file_and_the_link(client, 
 @pytest.mark.parametrize(
     ("if_exists", "names"), [(IfExists.REPLACE, {"out"}), (IfExists.NUMBER, {"out", "out-2", "out-3", "out-4"})]
 )
-async def test_concurrent_retrieves_to_one_name_all_succeed(client, put, tmp_path, if_exists, names):
+async def test_concurrent_downloads_to_one_name_all_succeed(client, put, tmp_path, if_exists, names):
     data = os.urandom(4 * MIB)
     await put("k", data)
     done = await asyncio.gather(*(client.retrieve_path("k", tmp_path / "out", if_exists=if_exists) for _ in range(4)))
@@ -154,7 +154,7 @@ async def test_concurrent_retrieves_to_one_name_all_succeed(client, put, tmp_pat
 
 async def test_a_folder_as_target_and_a_missing_folder_are_clear_errors(client, put, tmp_path):
     await put("k", b"x")
-    for target, why in ((tmp_path, "is a folder"), (tmp_path / "no" / "out", "its folder does not exist")):
+    for target, why in ((tmp_path, "is a directory"), (tmp_path / "no" / "out", "its directory does not exist")):
         with pytest.raises(FileUnusable, match=why):
             await client.retrieve_path("k", target)
 
@@ -162,16 +162,16 @@ async def test_a_folder_as_target_and_a_missing_folder_are_clear_errors(client, 
 @both_ways
 async def test_a_full_disk_is_a_clear_error_and_leaves_nothing(client, put, tmp_path, monkeypatch):
     await put("k", os.urandom(3 * MIB))
-    room = MIB + 5
+    free_space = MIB + 5
 
     def full(write, descriptor, data, *place):
-        nonlocal room
+        nonlocal free_space
         if threading.current_thread() is threading.main_thread():
             return write(descriptor, data, *place)
-        if room == 0:
+        if free_space == 0:
             raise OSError(28, "No space left on device")
-        done = write(descriptor, data[:room], *place)
-        room -= done
+        done = write(descriptor, data[:free_space], *place)
+        free_space -= done
         return done
 
     monkeypatch.setattr(os, "write", partial(full, os.write))
@@ -237,7 +237,7 @@ async def test_a_fifo_gets_the_rest_after_a_lost_link_and_nothing_twice(client, 
                 await client.retrieve_path("k", tmp_path / "fifo")
                 assert reading.result() == data
                 continue
-            with pytest.raises(PeerUnreachable, match=r"fifo: got only the first [\d,]+ bytes"):
+            with pytest.raises(PeerUnreachable, match=r"fifo: received only the first [\d,]+ bytes"):
                 await connection.lasting(lambda: client.retrieve_path("k", tmp_path / "fifo", progress=lose))
             assert data.startswith(reading.result())
     assert (tmp_path / "fifo").is_fifo()

@@ -1,4 +1,4 @@
-"""Patterns: what `store -r` leaves out. git itself is the reference."""
+"""Exclude patterns of `store -r`, with git itself as the reference."""
 
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""Writing retrieved files: temporary files, existing files, and names that a file system refuses."""
+"""Writing downloaded files: temporary files, existing files, and names that a file system rejects."""
 
 import errno
 import fcntl
@@ -41,7 +41,7 @@ def test_an_empty_partial_file_is_not_left_behind(tmp_path):
 
 
 def test_a_cancelled_caller_gets_no_file_from_a_slow_disk(tmp_path, monkeypatch):
-    """A cancelled retrieve that is asked for again would be numbered beside itself."""
+    """Otherwise, repeating the cancelled download would create a second, numbered file."""
     partial = Partial.open(tmp_path / "out", TEA)
     partial.append(memoryview(b"tea"))
     closing = threading.Thread(target=partial.close)
@@ -91,7 +91,7 @@ def test_a_target_is_resolved_to_the_file_that_would_be_written(tmp_path):
     (tmp_path / "link").symlink_to("real")
     assert resolve_target(tmp_path / "link") == (tmp_path / "real", False)
     assert resolve_target(Path("/dev/null")) == (Path("/dev/null"), True)
-    with pytest.raises(FileUnusable, match="is a folder"):
+    with pytest.raises(FileUnusable, match="is a directory"):
         resolve_target(tmp_path)
     (tmp_path / "circle").symlink_to("circle")
     with pytest.raises(FileUnusable):
@@ -189,7 +189,7 @@ def test_a_full_disk_is_not_taken_for_a_missing_feature(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("mtime_ns", [-(2**63) + 1, -(2**62), -1, 0, 1, 4_294_967_296_000_000_000, 2**63 - 1])
-def test_every_storable_date_can_be_set(tmp_path, mtime_ns):
+def test_every_storable_mtime_can_be_set(tmp_path, mtime_ns):
     partial = Partial.create(tmp_path / "out")
     partial.finish(mode=0, mtime_ns=mtime_ns)
     found = (tmp_path / "out").stat().st_mtime_ns
@@ -245,7 +245,7 @@ def test_a_failed_rename_releases_the_claimed_name(disk, monkeypatch):
 
 
 def test_a_claimed_name_that_another_program_wrote_to_is_kept(tmp_path, monkeypatch):
-    """Without links the name is an empty file for a moment, which somebody may open."""
+    """Without hard links, the target is briefly an empty file, which another program may open."""
     (tmp_path / "source").write_bytes(b"new")
     target = tmp_path / "target"
     opened = os.open
@@ -261,7 +261,7 @@ def test_a_claimed_name_that_another_program_wrote_to_is_kept(tmp_path, monkeypa
     assert target.read_bytes() == b"mine"
 
 
-def test_a_link_call_with_a_lost_answer_counts_as_successful(tmp_path):
+def test_a_link_call_with_a_lost_reply_counts_as_successful(tmp_path):
     (tmp_path / "source").write_bytes(b"new")
     os.link(tmp_path / "source", tmp_path / "target")
     assert put_new(tmp_path / "source", tmp_path / "target")
@@ -278,7 +278,7 @@ def entry_of(data: bytes, *, mtime_ns: int = 7, mode: int = 0) -> KeyEntry:
     return KeyEntry("a", 1, len(data), mtime_ns, mode, 0, 1, hash=blake3(data).hexdigest())
 
 
-def test_a_file_that_was_rewritten_with_its_old_date_is_not_replaced(tmp_path):
+def test_a_file_that_was_rewritten_with_its_old_mtime_is_not_replaced(tmp_path):
     target, source = tmp_path / "vault", tmp_path / "new"
     target.write_bytes(b"last week")
     source.write_bytes(b"stored")

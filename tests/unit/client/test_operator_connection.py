@@ -1,4 +1,4 @@
-"""An operator's folder, and a real node that it leads to over TLS."""
+"""Connecting to a real node over TLS with an operator directory."""
 
 import asyncio
 import stat
@@ -68,11 +68,11 @@ async def test_a_removed_operator_is_refused(folder, address, world):
             while True:
                 await client.status()
                 await asyncio.sleep(0.01)
-    with pytest.raises(NotAdmitted, match="this operator is refused: it was removed from the cluster"):
+    with pytest.raises(NotAdmitted, match="the node rejected this operator: it was removed from the cluster"):
         await Client.connect_tls(folder, address)
     with pytest.raises(PeerUnreachable, match="refused") as away:
         await Client.connect_tls(folder, "127.0.0.1:1")
-    assert not isinstance(away.value, NotAdmitted), "nobody is there: that may change by itself"
+    assert not isinstance(away.value, NotAdmitted), "an unreachable node may come back by itself"
 
 
 async def test_an_operator_updates_its_member_list_when_it_connects(folder, address, world, tmp_path):

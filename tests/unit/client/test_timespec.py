@@ -1,4 +1,4 @@
-"""Moments as users write them."""
+"""Parsing the points in time that users type."""
 
 import time
 from datetime import datetime, timedelta
@@ -32,13 +32,13 @@ def test_a_date_is_local_unless_it_names_a_zone(text, utc):
 
 
 @pytest.mark.parametrize(("text", "hours"), [("3h", 3), ("2d", 48), ("1w", 168), ("1d12h", 36)])
-def test_a_duration_means_so_long_ago(text, hours):
+def test_a_duration_is_counted_back_from_now(text, hours):
     moment = parse_moment(text)
     assert moment <= datetime.now().astimezone() - timedelta(hours=hours) <= moment + timedelta(minutes=1)
 
 
 @pytest.mark.parametrize("text", ["", "yesterday", "2025-13-01", "18:00", "0d", "99999999999999w", "-1d"])
-def test_what_is_no_moment_or_in_the_future_is_refused(text):
+def test_invalid_and_future_times_are_refused(text):
     with pytest.raises(InvalidInput, match="2d for two days ago"):
         parse_moment(text)
     with pytest.raises(InvalidInput, match="in the future"):

@@ -1,4 +1,4 @@
-"""Paths and keys: every file name survives, and no key leaves its folder."""
+"""Paths and keys: every file name round-trips, and no key maps to a path outside the target directory."""
 # ruff: noqa: PTH101, PTH102, PTH115, PTH116, PTH211 (names are bytes here)
 
 import os
@@ -86,8 +86,8 @@ def test_special_files_are_reported_and_the_others_found(tmp_path):
     assert found == ["t/good", "t/not utf-8 ‛xFF", "t/to good"]
     reasons = {Path(item.name).name: str(item.error) for item in items if isinstance(item, Problem)}
     wanted = {
-        "dangling": "a link to nothing",
-        "to folder": "to a folder",
+        "dangling": "a symlink to nothing",
+        "to folder": "to a directory",
         "fifo": "a fifo",
         "socket": "a socket",
     }
@@ -127,7 +127,7 @@ def test_folders_can_be_nested_deeper_than_the_recursion_limit(tmp_path):
 
 
 @pytest.mark.parametrize("kind", ["node", "unfinished node", "operator", "cluster", "record", "partial"])
-def test_data_folders_of_dfs_are_omitted(tmp_path, kind):
+def test_data_directories_of_dfs_are_omitted(tmp_path, kind):
     """Files that only resemble them are stored."""
     alike = ["cluster.json", "letter", "marker", "operator", "secrets", "seen.sqlite", "x.dfs-partial"]
     for name in alike:
@@ -187,7 +187,7 @@ def test_names_from_macos_are_stored_in_composed_form(monkeypatch):
     assert key_part("gro\u0308ße".encode()) == "größe"
 
 
-def test_a_date_outside_the_range_becomes_the_nearest_one(tmp_path):
+def test_an_mtime_outside_the_range_is_clamped(tmp_path):
     for found_ns, kept_ns in ((910_000_000_000 * 10**9, 2**63 - 1), (-(2**70), -(2**63) + 1), (-5, -5)):
         assert mtime_of(SimpleNamespace(st_mtime_ns=found_ns)) == kept_ns
 
@@ -201,7 +201,7 @@ def test_a_typed_key_is_decoded_as_utf8_in_any_locale(monkeypatch):
 
 
 class Thing(NamedTuple):
-    """What is at a path: permissions, and a file's content and time or a link's target."""
+    """The state of a path: its permissions, and a file's content and mtime or a symlink's target."""
 
     kind: str
     mode: int = 0

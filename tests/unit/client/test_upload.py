@@ -1,4 +1,4 @@
-"""Storing: sources of bytes, acknowledged files, and the outcome after a lost link."""
+"""Uploads: sources of data, acknowledged files, and the outcome after a lost connection."""
 
 import asyncio
 import os
@@ -41,7 +41,7 @@ async def test_small_files_are_stored_once_even_if_the_link_is_lost(client, worl
 
 
 @both_ways
-async def test_a_file_replaced_during_the_store_is_stored_in_its_old_version(client, tmp_path):
+async def test_a_file_replaced_during_the_upload_is_stored_in_its_old_version(client, tmp_path):
     path = tmp_path / "file"
     path.write_bytes(b"o" * (4 * MIB))
     (tmp_path / "new").write_bytes(b"new")
@@ -54,10 +54,10 @@ async def test_a_file_replaced_during_the_store_is_stored_in_its_old_version(cli
     assert await client.retrieve("k") == b"o" * (4 * MIB)
 
 
-LONG = b"tea" * 30_000  # shorter contents travel with the request, which is repeated (`test_together`)
+LONG = b"tea" * 30_000  # shorter contents travel with the request, which is repeated (`test_batch`)
 
 
-async def test_a_link_lost_between_commit_and_answer_is_settled_as_stored(client, world):
+async def test_a_link_lost_between_commit_and_reply_is_settled_as_stored(client, world):
     """Even if the next node ends, too."""
     world.changes |= {FileStored: world.lose_link, KeyDetail: world.lose_link}
     outcome = await client.store("k", LONG)
@@ -69,7 +69,7 @@ async def test_a_link_lost_between_commit_and_answer_is_settled_as_stored(client
 
 async def test_a_link_lost_before_the_commit_is_settled_as_never_stored(client, world):
     world.answers[StoreFile] = world.lose_link
-    with pytest.raises(PeerUnreachable, match="was not stored, store it again"):
+    with pytest.raises(PeerUnreachable, match="was not stored; store it again"):
         await client.store("k", LONG)
     assert await names(client) == []
     assert [request.id for request in world.asked(SettleStore)] == [request.id for request in world.asked(StoreFile)]
@@ -98,7 +98,7 @@ async def test_a_node_that_does_not_return_leaves_the_outcome_unknown(client, wo
 
 
 @pytest.mark.parametrize("error", [StoreFull("no room"), NotEnoughCopies(2, 1, {"ab" * 32: "down"}), NoMajority([])])
-async def test_a_refusal_during_the_store_stops_sending(client, world, error):
+async def test_a_refusal_during_the_upload_stops_sending(client, world, error):
     world.refuse(StoreFile, error)
     blocks = 0
 
@@ -226,7 +226,7 @@ async def test_a_change_during_reading_is_accepted_or_requires_reading_again(
         await source.close()
 
 
-def test_store_ids_are_unique_and_sort_by_time(monkeypatch):
+def test_upload_ids_are_unique_and_sort_by_time(monkeypatch):
     found = []
     for now in (0.0, 1.5, 1e9, 2e9, 2e9):
         monkeypatch.setattr("time.time", lambda now=now: now)

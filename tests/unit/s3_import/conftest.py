@@ -1,4 +1,4 @@
-"""A node without keys for all tests of a file, and one for a single test."""
+"""Fixtures: an empty node shared by all tests of a file, and a node for a single test."""
 
 from tests.world import own_world, world_of_file
 

@@ -1,4 +1,4 @@
-"""A bucket with versions, locks and settings moves twice, with changes on both sides between."""
+"""Import a bucket with versions, locks and settings twice, with changes on both sides in between."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ RULES = [{"ID": "a", "Status": "Enabled", "Filter": {"Prefix": "logs/"}, "Expira
 
 
 class Moving:
-    """An endpoint of the store itself is the other service."""
+    """An import whose source is an S3 gateway of the same cluster."""
 
     def __init__(self, world, service, s3):
         self.world, self._service, self._s3 = world, service, s3
@@ -44,7 +44,7 @@ class Moving:
         return (await self._move().compare())[0].different
 
     async def is_equal(self) -> bool:
-        """As programs see it, and as `--verify` says."""
+        """Return whether both buckets look equal to S3 clients, and check that `--verify` agrees."""
         found = [
             (await asyncio.to_thread(versions, self._s3, name), await asyncio.to_thread(settings, self._s3, name))
             for name in ("old", "new")
@@ -76,7 +76,7 @@ async def moving(own_world):
         yield made
 
 
-async def test_versions_come_in_their_order_and_once(moving):
+async def test_versions_are_imported_in_order_and_only_once(moving):
     assert (await moving.move()).copied == 6
     assert await moving.is_equal()
     await moving.put("versions", b"4")
@@ -90,7 +90,7 @@ async def test_versions_come_in_their_order_and_once(moving):
     assert await moving.differences() == 0
 
 
-async def test_what_was_changed_here_stays(moving):
+async def test_reimport_keeps_local_changes(moving):
     await moving.move()
     await moving.put("versions", b"own", "new")
     await moving.ask("delete_object", Bucket="new", Key="held")
@@ -102,7 +102,7 @@ async def test_what_was_changed_here_stays(moving):
     assert await moving.differences() == 3
 
 
-async def test_versions_that_are_gone_there_are_removed_on_request(moving):
+async def test_versions_deleted_at_the_source_are_removed_on_request(moving):
     await moving.move()
     listed = await moving.ask("list_object_versions", Bucket="old", Prefix="versions")
     for version in (listed["Versions"][0], listed["Versions"][2]):
@@ -114,7 +114,7 @@ async def test_versions_that_are_gone_there_are_removed_on_request(moving):
 
 
 async def test_a_version_is_found_by_its_old_id(moving):
-    """Programs may have stored it. The ids of MinIO are no numbers, so one is given to an entry here."""
+    """Programs may have saved the old id. MinIO's ids are not numeric, so the test gives an entry such an id."""
     client = moving.world.client
     await moving.move()
     (entry, *_) = (await client.page_history("new/versions", hashes=True)).entries
@@ -123,8 +123,8 @@ async def test_a_version_is_found_by_its_old_id(moving):
     assert answer["Body"].read() == b"3"
 
 
-async def test_what_release_0_7_0_did_not_copy_comes_with_the_next_run(moving):
-    """It copied neither `Expires` nor the date that programs see."""
+async def test_reimport_adds_the_metadata_that_release_0_7_0_omitted(moving):
+    """Release 0.7.0 copied neither `Expires` nor the modification time that S3 clients see."""
     await moving.put("a", b"x", Expires=datetime(2030, 1, 1, tzinfo=UTC))
     there = await moving.ask("head_object", Bucket="old", Key="a")
     mtime_ns = int(there["LastModified"].timestamp()) * 1_000_000_000

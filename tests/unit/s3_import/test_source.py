@@ -1,4 +1,4 @@
-"""What `dfs-core import` takes along of objects, from a service that tells it, or not."""
+"""Import of tags and metadata, from services that return them, deny access to them or fail."""
 
 import asyncio
 import gzip
@@ -19,7 +19,7 @@ from dfs_core.s3_import.source import Credentials, ForeignBucket, ForeignService
 
 
 class Tagged:
-    """A service whose objects are all the same. `status`: of its answers to questions for their tags."""
+    """A service whose objects are all identical. `status` is the HTTP status of its responses to tag requests."""
 
     def __init__(self) -> None:
         self.tags: dict[str, str] = {}
@@ -59,7 +59,7 @@ class Tagged:
         return f"<ListBucketResult><Contents>{facts}</Contents></ListBucketResult>"
 
     async def object(self, request: web.BaseRequest) -> web.StreamResponse:
-        """What the line carries of it: `carried` bytes at once."""
+        """Send the object, but break the connection after `carried` bytes."""
         start = request.http_range.start or 0
         assert not start or request.headers["if-match"] == '"tag"'
         count = {"x-amz-tagging-count": str(len(self.tags))} if self.counts else {}
@@ -80,13 +80,13 @@ def service() -> Tagged:
 
 @pytest.fixture
 def said() -> list[str]:
-    """What people are told."""
+    """The messages shown to the user."""
     return []
 
 
 @pytest_asyncio.fixture(loop_scope="module")
 async def copy(service, said, monkeypatch):
-    """`copy(here)` imports the objects that a store lists from the service."""
+    """Return a function that imports the service's objects through the given client."""
     monkeypatch.setattr(source, "AGAIN_S", (0.01,))
     async with RawTestServer(service.answer) as server, aiohttp.ClientSession() as http:
         foreign_service = ForeignService(http, str(server.make_url("")).rstrip("/"), Credentials("key", "secret"))
@@ -101,7 +101,7 @@ async def copy(service, said, monkeypatch):
 
 
 async def tags(here):
-    """Those of the imported object, if there is one."""
+    """Return the tags of the imported object, if there is one."""
     try:
         return tags_of((await here.stat("f/k")).entry.attributes)
     except KeyNotFound:
@@ -109,7 +109,7 @@ async def tags(here):
 
 
 @pytest.mark.parametrize("counts", [True, False])
-async def test_an_object_whose_tags_are_secret_is_imported_without_them(service, copy, world, said, counts):
+async def test_an_object_whose_tags_are_denied_is_imported_without_them(service, copy, world, said, counts):
     here = world.client
     service.tags, service.status, service.counts = {"a": "b"}, 403, counts
     assert await copy(here) == 0
@@ -125,7 +125,7 @@ async def test_an_object_whose_tags_are_secret_is_imported_without_them(service,
 
 
 @pytest.mark.parametrize("status", [501, 400])
-async def test_a_service_without_tags_has_none_to_keep_secret(service, copy, world, said, status):
+async def test_a_service_without_tag_support_causes_no_warning(service, copy, world, said, status):
     here = world.client
     service.status, service.counts = status, False
     assert await copy(here) == 0
@@ -138,13 +138,13 @@ async def test_a_service_without_tags_has_none_to_keep_secret(service, copy, wor
     ids=["not now", "too long", "of any length when it is unpacked", "elsewhere"],
 )
 async def test_an_object_whose_tags_cannot_be_read_is_left_for_the_next_import(service, copy, world, answers):
-    """Also a hostile service neither fills the memory nor sends the command elsewhere."""
+    """Even a hostile service can neither exhaust memory nor redirect the import to another host."""
     vars(service).update(tags={"a": "b"}, **answers)
     assert await copy(world.client) != 0
     assert await tags(world.client) is None and set(service.asked) == {"/bucket/k"}
 
 
-async def test_tags_that_were_changed_there_are_copied_with_replace(service, copy, world):
+async def test_tags_changed_at_the_source_are_copied_with_replace(service, copy, world):
     here = world.client
     service.tags = {f"tag {number}": "v" * 200 for number in range(10)}
     await copy(here)
@@ -160,7 +160,7 @@ async def test_tags_that_were_changed_there_are_copied_with_replace(service, cop
     assert {name for name, _ in before.items() - after.entry.attributes.items()} == {"x-amz-tagging"}
 
 
-async def test_all_that_the_endpoint_keeps_of_an_object_is_imported(service, copy, world):
+async def test_all_metadata_that_the_gateway_supports_is_imported(service, copy, world):
     here = world.client
     kept = {name: f"a {name}" for name in KEPT}
     service.headers = {**kept, "x-amz-meta-a": "Jürgen", "x-amz-meta-B": "=?UTF-8?B?TWluacO2?=", "x-amz-id-2": "x"}
@@ -170,7 +170,7 @@ async def test_all_that_the_endpoint_keeps_of_an_object_is_imported(service, cop
     assert "x-amz-id-2" not in found
 
 
-async def test_an_object_is_imported_over_a_line_that_breaks(service, copy, world):
+async def test_an_object_is_imported_over_a_connection_that_breaks(service, copy, world):
     here = world.client
     service.content, service.carried = random.Random(1).randbytes(3_000_000), 1_100_000
     service.modified += 1
