@@ -1,1 +1,1 @@
-"""Storing, retrieving, comparing and synchronising folders."""
+"""Operations on whole directory trees: upload, download, comparison and sync."""

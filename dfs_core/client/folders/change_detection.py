@@ -1,7 +1,8 @@
-"""Whether a file is a stored version: the one answer of all commands.
+"""Decide whether a local file matches a stored version. All commands use these rules.
 
-Equal sizes and dates prove nothing: programs keep or set dates, and some file systems round them. What is known of a
-file proves that it is unchanged, since no program can set the ctime. Otherwise the file is read.
+Equal size and mtime prove nothing: programs preserve or set the mtime, and some file systems round it. A file is
+certainly unchanged only if its ctime, which no program can set, also matches the one recorded when the file was last
+read. Otherwise the file must be read and hashed.
 """
 
 from __future__ import annotations
@@ -16,74 +17,83 @@ from dfs_core.client.folders.command_policy import Reads
 from dfs_core.client.tree import TIME_MAX_NS, Found, has_date, mtime_of
 from dfs_core.encoding.control_messages import KeyEntry
 
-SETTLE_S = 60  # how long a file must rest before its ctime proves something (`records`)
-UNKNOWN_NS = -1  # instead of a ctime: the file must be read to know whether it has changed
+SETTLE_S = 60  # a ctime is trusted only if it was this old when the file was read (see `state_db`)
+UNKNOWN_NS = -1  # recorded in place of an untrusted ctime, so that the file is read again
 
 
 class Same(Enum):
-    """How sure it is that a file has the content of a version."""
+    """The degree of certainty that a local file has the same content as a stored version."""
 
     SURE = auto()
-    LIKELY = auto()  # reading it will tell
+    LIKELY = auto()  # the file must be read to be sure
     NO = auto()
 
 
 class KnownFile(NamedTuple):
-    """A version, and the attributes that a file with its content had on disk when it was last read."""
+    """The attributes that a local file had when it was last read, and the stored version that it matched then."""
 
     version: int
     size: int
     mtime_ns: int
     ctime_ns: int
     mode: int
-    shared: bool = False  # only `sync` uses this (`records.Agreed`)
+    shared: bool = False  # used only by `sync` (see `state_db.SyncBaseEntry`)
 
     @classmethod
-    def of(cls, key: str, version: int, facts: os.stat_result) -> Self:
-        """A file or folder with these attributes. Of a folder, only the mode counts."""
+    def of(cls, key: str, version: int, file_stat: os.stat_result) -> Self:
+        """Build a record from the `stat` result of a file. For a directory, only the mode is recorded."""
         if is_folder_key(key):
-            return cls(version, 0, 0, 0, facts.st_mode)
-        return cls(version, facts.st_size, mtime_of(facts), min(facts.st_ctime_ns, TIME_MAX_NS), facts.st_mode)
+            return cls(version, 0, 0, 0, file_stat.st_mode)
+        return cls(
+            version, file_stat.st_size, mtime_of(file_stat), min(file_stat.st_ctime_ns, TIME_MAX_NS), file_stat.st_mode
+        )
 
     def known_at(self, now_ns: int, settle_s: float = SETTLE_S) -> Self:
-        """The same for a file that was read at that time.
+        """Return the record to save for a file that was read at time `now_ns`.
 
-        If it was changed shortly before, a later change may leave the same ctime.
+        If the file changed less than `settle_s` seconds before that, its ctime is replaced by UNKNOWN_NS, because a
+        later change could leave the same ctime.
         """
         settled = abs(now_ns - self.ctime_ns) >= settle_s * 10**9
         return self if settled else self._replace(ctime_ns=UNKNOWN_NS)
 
     def is_still(self, found: Found, entry: KeyEntry) -> bool:
-        """Whether neither side has changed. Fast, since it holds for nearly all files."""
-        facts = found.facts
+        """Return whether both the local file and the stored version still match this record.
+
+        This is the fast path, which nearly all files take.
+        """
+        file_stat = found.facts
         return (
             self.version == entry.version
-            and self.ctime_ns == facts.st_ctime_ns
-            and self.mtime_ns == facts.st_mtime_ns
-            and self.size == facts.st_size
-            and self.mode == facts.st_mode
+            and self.ctime_ns == file_stat.st_ctime_ns
+            and self.mtime_ns == file_stat.st_mtime_ns
+            and self.size == file_stat.st_size
+            and self.mode == file_stat.st_mode
         )
 
     def has_content(self, now: KnownFile) -> bool:
-        """Whether the file is probably unchanged, apart from its permissions."""
+        """Return whether `now` has the same size, mtime and file type, so that the content is probably unchanged."""
         kinds = stat.S_IFMT(self.mode), stat.S_IFMT(now.mode)
         return (self.size, self.mtime_ns, kinds[0]) == (now.size, now.mtime_ns, kinds[1])
 
     def has_facts(self, now: KnownFile) -> bool:
-        """Whether the attributes that programs can set are unchanged."""
+        """Return whether `now` has the same size, mtime, file type and permissions. The ctime is not compared."""
         return self.has_content(now) and stat.S_IMODE(self.mode) == stat.S_IMODE(now.mode)
 
     def is_surely(self, now: KnownFile) -> bool:
-        """Whether the file is certainly unchanged."""
+        """Return whether `now` has the same size, mtime, file type and ctime, which proves the content unchanged."""
         return self.has_content(now) and self.ctime_ns == now.ctime_ns
 
 
 def compare(found: Found, entry: KeyEntry, known: KnownFile | None = None, reads: Reads = Reads.DOUBTFUL) -> Same:
-    """Whether the file has the version's content, judging by attributes. A folder has none that could differ."""
+    """Judge from attributes alone whether a local file has the content of the stored version `entry`.
+
+    `known` is the record from the last time that the file was read. A directory has no content, so it always matches.
+    """
     if is_folder_key(entry.key):
         return Same.SURE
-    is_link = stat.S_ISLNK(found.facts.st_mode)
-    if entry.size != found.facts.st_size or stat.S_ISLNK(entry.mode) != is_link:
+    is_symlink = stat.S_ISLNK(found.facts.st_mode)
+    if entry.size != found.facts.st_size or stat.S_ISLNK(entry.mode) != is_symlink:
         return Same.NO
     if reads is Reads.ALL:
         return Same.LIKELY
@@ -95,7 +105,7 @@ def compare(found: Found, entry: KeyEntry, known: KnownFile | None = None, reads
 
 
 def has_attributes(found: Found, entry: KeyEntry, known: KnownFile | None = None) -> bool:
-    """Whether the file has the version's permissions and date, as far as its file system keeps them."""
+    """Return whether a local file has the stored permissions and mtime, as far as its file system can keep them."""
     if (
         known is not None
         and known.version == entry.version
@@ -105,17 +115,23 @@ def has_attributes(found: Found, entry: KeyEntry, known: KnownFile | None = None
     mode = found.facts.st_mode
     if is_folder_key(entry.key):
         return not entry.mode or stat.S_IMODE(entry.mode) == stat.S_IMODE(mode)
-    has_mode = not entry.mode or stat.S_ISLNK(mode) or (entry.mode ^ mode) & 0o777 == 0  # 0: unknown
+    has_mode = not entry.mode or stat.S_ISLNK(mode) or (entry.mode ^ mode) & 0o777 == 0  # mode 0 means unknown
     return has_mode and has_date(found, entry)
 
 
 def looks_same(found: Found, entry: KeyEntry) -> bool:
-    """Whether a file of which nothing is known may be this version: one with its attributes that must be read."""
+    """Return whether a local file has the size, type, mtime and permissions of the stored version `entry`.
+
+    The file must still be read to know whether the content is the same.
+    """
     return compare(found, entry) is not Same.NO and has_attributes(found, entry)
 
 
 def newer_side(found: Found, entry: KeyEntry) -> str:
-    """Which side has the later date: "folder", "store", or neither (empty), as far as the file system keeps dates."""
+    """Return which side has the later mtime: "folder" (the local file) or "store" (the version in the cluster).
+
+    Returns "" if the two are equal within the resolution of the file system.
+    """
     if has_date(found, entry):
         return ""
     return "folder" if mtime_of(found.facts) > entry.mtime_ns else "store"

@@ -1,4 +1,4 @@
-"""Comparing the contents of a folder with the store."""
+"""Compare the files of a local directory with their stored versions by content hash (`dfs-core check`)."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ if TYPE_CHECKING:
 
 
 class Mismatch(msgspec.Struct, frozen=True):
-    """A file that is not the same in the folder and in the store."""
+    """A file that differs between the local directory and the cluster, or exists on only one side."""
 
-    kind: str  # added (only in the folder), removed (only in the store) or changed
+    kind: str  # "added" (only local), "removed" (only in the cluster) or "changed"
     key: str
-    path: str  # empty if it is only in the store
-    newer: str = ""  # of a changed file: the side with the later date, as of `newer_side`
+    path: str  # empty if the file is only in the cluster
+    newer: str = ""  # for a changed file, the side with the later mtime (see `newer_side`)
 
 
 class CheckWatcher(Protocol):
-    """Called in the event loop with the results of `check_folder`; must not block."""
+    """Callbacks that receive the results of `check_folder`. They run in the event loop and must not block."""
 
     def same(self, found: Found) -> None: ...
     def unlike(self, difference: Mismatch) -> None: ...
@@ -48,34 +48,34 @@ async def check_folder(
 ) -> bool:
     """Read the files below `root` and compare their hashes with those of the stored versions.
 
-    `seen`: files that are certainly unchanged since they were stored or compared from here are not read.
-    Permissions and times are not compared. When this returns, each file was reported to `watcher`, those that are the
-    same with their keys in the store. Returns whether the listing of the store may be stale.
+    Files that `stat_cache` proves unchanged since they were last uploaded or compared are not read. Permissions and
+    mtimes are not compared. Every file is reported to `watcher`; a matching file is reported under the key that it has
+    in the cluster. Returns whether the cluster's key listing may be stale.
     """
     root = root._replace(key=(await find_folder(client, root.key))[0])
     links = Links.KEEP if how.keep_links else CHECK.links
 
-    def judge(pair: Pair) -> tuple[Pair, bool] | None:
-        """The pair, and whether both sides are certainly the same."""
+    def classify(pair: Pair) -> tuple[Pair, bool] | None:
+        """Return the pair and whether its two sides certainly match. Returns None for a directory."""
         key, found, entry = pair
         if is_folder_key(key):
             return None
         known = seen.known(key, found.path, found.facts) if seen is not None and found is not None else None
         return pair, found is not None and entry is not None and compare(found, entry, known) is Same.SURE
 
-    scan = TreeDiff(client, root, judge, how, links, hashes=True)
+    scan = TreeDiff(client, root, classify, how, links, hashes=True)
 
     async def pairs() -> AsyncIterator[Pair]:
-        alone: list[Pair] = []
-        async for some in scan:
-            for pair, is_same in some:
+        one_sided: list[Pair] = []
+        async for batch in scan:
+            for pair, is_same in batch:
                 if pair.found is None or pair.entry is None:
-                    alone.append(pair)
+                    one_sided.append(pair)
                 elif is_same:
                     watcher.same(pair.found)
                 else:
                     yield pair
-        for pair in (await rejoin(alone, root, [problem.key for problem in scan.problems]))[0]:
+        for pair in (await rejoin(one_sided, root, [problem.key for problem in scan.problems]))[0]:
             yield pair
 
     async def check(pair: Pair) -> None:

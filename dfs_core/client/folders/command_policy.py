@@ -1,4 +1,4 @@
-"""What each command does with the files of a folder, as data. Everything else is the same for all of them."""
+"""The policies that distinguish `store -r`, `check` and `sync`. Apart from these, the commands share their code."""
 
 from __future__ import annotations
 
@@ -7,40 +7,41 @@ from typing import NamedTuple
 
 
 class Direction(StrEnum):
-    """Which side follows the other."""
+    """The direction in which a sync copies changes: to the cluster (UP), to the local directory (DOWN), or both."""
 
-    UP = "up"  # the store follows the folder
+    UP = "up"
     DOWN = "down"
     BOTH = "both"
 
 
 class Reads(Enum):
-    """Which files of the stored size are read, to know whether they have the stored content."""
+    """The rule for which local files are read and hashed, among those that have the size of their stored version."""
 
     DOUBTFUL = auto()
     ALL = auto()
 
 
 class Links(Enum):
-    """What a symbolic link on disk is."""
+    """The ways in which a command can treat a local symlink."""
 
-    FOLLOW = auto()  # the file that it leads to
-    AS_STORED = auto()  # a link if the store has it as a link
-    KEEP = auto()  # a link
+    FOLLOW = auto()  # as the file that it points to
+    AS_STORED = auto()  # as a symlink if the stored version is one, otherwise followed
+    KEEP = auto()  # as a symlink
 
 
 class Gone(Enum):
-    """What happens if a file is deleted between the comparison and its turn."""
+    """The reaction to a local file that disappears after the comparison and before its upload."""
 
     IGNORE = auto()
-    TELL = auto()  # it may have been renamed
+    TELL = auto()  # report an error, since the file may have been renamed
 
 
 class FolderPolicy(NamedTuple):
-    """`removes`: what one side no longer has is removed on the other.
+    """The settings that determine how a command compares and transfers the files of a directory.
 
-    `agreed_only`: but only what both sides had.
-    `expects`: a version is only replaced if it is the one that was compared.
+    With `removes`, a file that is gone on one side is removed on the other. `shared_only` limits this to files that
+    both sides had at the last sync. With `conditional_writes`, an upload succeeds only if the current version is still
+    the one that was compared.
     """
 
     leads: Direction = Direction.UP
@@ -62,9 +63,9 @@ SYNC = {
 
 
 def sync_policy(
-    leads: Direction, *, delete: bool = False, checksum: bool = False, keep_links: bool = False
+    direction: Direction, *, delete: bool = False, checksum: bool = False, keep_links: bool = False
 ) -> FolderPolicy:
-    """The policy of `sync` with these options."""
-    policy = SYNC[leads]._replace(removes=delete)
+    """Return the policy for `dfs-core sync` with these command line options."""
+    policy = SYNC[direction]._replace(removes=delete)
     policy = policy._replace(reads=Reads.ALL) if checksum else policy
     return policy._replace(links=Links.KEEP) if keep_links else policy

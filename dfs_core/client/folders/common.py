@@ -1,4 +1,4 @@
-"""Limits and errors for storing, retrieving and restoring many files."""
+"""Helpers and limits shared by operations on many files: paged listings, hashing, batching and concurrency."""
 
 from __future__ import annotations
 
@@ -22,48 +22,51 @@ if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache
 
 Item = TypeVar("Item")
-LOST_LINKS_MAX = 3  # attempts for one file after the link to the node was lost
-TAKES_GROUPS = (0, 2)  # the first release whose nodes transfer small files in groups
+LOST_LINKS_MAX = 3  # retries for one file after the connection to the node was lost
+TAKES_GROUPS = (0, 2)  # the first release whose nodes transfer small files in batches
 GROUP_FILES = 256
 LARGE_BYTES = MIB
-LARGE_IN_FLIGHT = 6  # files above LARGE_BYTES: the node has some MiB of each in memory
-GROUPS_IN_FLIGHT = 2  # one at the node, and one on its way; more only need memory
-FIRST_FILES = 32  # of the first group, which leaves while the others are read; each further one is twice as large
-LEADER_BACK_S = COMMIT_TIMEOUT_S  # as long as a store waits for a leader
-_LOOK_AGAIN_S = 0.2
+LARGE_IN_FLIGHT = 6  # limit for files above LARGE_BYTES: the node buffers several MiB of each
+GROUPS_IN_FLIGHT = 2  # one being processed by the node and one in transit; more would only use memory
+FIRST_FILES = 32  # the first batch is small so that it is sent early; each later one is twice as large
+LEADER_BACK_S = COMMIT_TIMEOUT_S  # as long as an upload waits for a leader
+_STALE_RETRY_S = 0.2
 OF_ONE_FILE = (FileUnusable, IntegrityError, InvalidInput, NotFound, Refused)
 
 
 class PageRetry:
-    """Asks for a page of keys again while no leader has confirmed it: electing one takes seconds.
+    """Retries the request for a page of keys while the result is stale, since a leader election takes seconds.
 
-    If that does not help, each further page is asked for once, until one is confirmed.
+    A page is stale if no leader has confirmed it. If the retries time out, later pages are requested only once each,
+    until one of them is confirmed again.
     """
 
     def __init__(self) -> None:
         self._waits = True
 
-    async def page(self, ask: Callable[..., Awaitable[KeyPage]]) -> KeyPage:
-        """`ask`: `Client.page_keys` with its arguments."""
-        given_up = time.monotonic() + LEADER_BACK_S
-        page = await ask(patient=self._waits)
-        while page.stale and time.monotonic() < given_up and self._waits:
-            await asyncio.sleep(_LOOK_AGAIN_S)
-            page = await ask(patient=True)
+    async def page(self, fetch: Callable[..., Awaitable[KeyPage]]) -> KeyPage:
+        """Fetch one page of keys, retrying while it is stale. `fetch` is `Client.page_keys` with its arguments
+        bound.
+        """
+        deadline = time.monotonic() + LEADER_BACK_S
+        page = await fetch(patient=self._waits)
+        while page.stale and time.monotonic() < deadline and self._waits:
+            await asyncio.sleep(_STALE_RETRY_S)
+            page = await fetch(patient=True)
         self._waits = not page.stale
         return page
 
 
 async def pages(client: Client, prefix: str, *, removed: bool = False, hashes: bool = False) -> AsyncIterator[KeyPage]:
-    """All pages of current keys (or of `removed` ones) that start with `prefix`, at least one.
+    """Yield all pages of the keys that start with `prefix`, including the keys that represent folders.
 
-    Includes folder entries.
+    With `removed`, list removed keys instead of current ones. Yields at least one page, which may be empty.
     """
-    confirming = PageRetry()
+    page_retry = PageRetry()
     after = ""
     while True:
-        ask = partial(client.page_keys, prefix, after, removed=removed, folders=True, hashes=hashes)
-        page = await lasting(partial(confirming.page, ask))
+        fetch = partial(client.page_keys, prefix, after, removed=removed, folders=True, hashes=hashes)
+        page = await lasting(partial(page_retry.page, fetch))
         yield page
         if not page.after:
             return
@@ -71,19 +74,22 @@ async def pages(client: Client, prefix: str, *, removed: bool = False, hashes: b
 
 
 async def content_in_store(client: Client, entry: KeyEntry) -> str:
-    """The hash of a stored version, which not every listing has."""
+    """Return the content hash of a stored version. If the listing did not include it, fetch it from the node."""
     if entry.hash:
         return entry.hash
 
-    async def ask() -> str:
+    async def fetch() -> str:
         async with client.retrieve_stream(entry.key, version=entry.version, start=0, end=0) as stored:
             return stored.entry.hash
 
-    return await lasting(ask)
+    return await lasting(fetch)
 
 
 async def content_of(found: Found) -> str:
-    """The BLAKE3 hash of a file, or of a link's target. FileUnusable, FileChanged."""
+    """Return the BLAKE3 hash of a local file, or of the target path of a symlink that is stored as a symlink.
+
+    Raises FileUnusable if the file cannot be read, and FileChanged if it changes while it is read.
+    """
     source = await open_found(found)
     try:
         return await hash_source(source)
@@ -91,21 +97,27 @@ async def content_of(found: Found) -> str:
         await source.close()
 
 
-async def has_content_of(client: Client, found: Found, entry: KeyEntry, seen: StatCache | None = None) -> bool:
-    """Read a file and compare it with the stored version. If they are the same, `seen` remembers it."""
-    wanted = await content_in_store(client, entry)
+async def has_content_of(client: Client, found: Found, entry: KeyEntry, stat_cache: StatCache | None = None) -> bool:
+    """Read a local file and return whether it has the same hash as the stored version.
+
+    A match is recorded in `stat_cache`, so that the file need not be read next time.
+    """
+    expected = await content_in_store(client, entry)
     source = await open_found(found)
     try:
-        same = await hash_source(source) == wanted
+        same = await hash_source(source) == expected
     finally:
         await source.close()
-    if same and seen is not None and not source.touched:
-        seen.remember(entry.key, entry.version, source.facts, source.began_ns)
+    if same and stat_cache is not None and not source.touched:
+        stat_cache.remember(entry.key, entry.version, source.facts, source.began_ns)
     return same
 
 
 def contents_of_small(files: Sequence[Found]) -> list[str]:
-    """The hashes of small files; empty for those that must be read alone. Blocks."""
+    """Return the content hash of each small file. Does blocking I/O.
+
+    The hash is "" for a file that could not be read in one piece; the caller must hash that file separately.
+    """
     contents = []
     for found in files:
         content = ""
@@ -118,7 +130,7 @@ def contents_of_small(files: Sequence[Found]) -> list[str]:
 
 
 def release_of(version: str) -> tuple[int, ...]:
-    """A version as numbers, to compare it."""
+    """Return the major and minor number of a dfs version string, for comparisons: "0.8.1" gives (0, 8)."""
     return tuple(int(number) for number in re.findall(r"\d+", version)[:2])
 
 
@@ -129,28 +141,31 @@ async def grouped(
     *,
     first: int = GROUP_FILES,
 ) -> AsyncIterator[list[Item]]:
-    """Small items in groups of at most GROUP_FILES and GROUP_BYTES_MAX, and all others one by one.
+    """Yield small items in batches that are limited in count and total size, and every other item in its own list.
 
-    `first`: how many are in the first group; each further one may have twice as many.
+    `first` is the maximum count of the first batch. The maximum doubles with each batch, up to BATCH_FILES.
     """
-    group: list[Item] = []
-    most = first
+    batch: list[Item] = []
+    batch_max = first
     filled = 0
     async for item in items:
         if not is_small(item):
             yield [item]
             continue
         filled += size(item)
-        if group and (filled > GROUP_BYTES_MAX or len(group) == most):
-            yield group
-            group, filled, most = [], size(item), min(2 * most, GROUP_FILES)
-        group.append(item)
-    if group:
-        yield group
+        if batch and (filled > GROUP_BYTES_MAX or len(batch) == batch_max):
+            yield batch
+            batch, filled, batch_max = [], size(item), min(2 * batch_max, GROUP_FILES)
+        batch.append(item)
+    if batch:
+        yield batch
 
 
 class Moved:
-    """Converts the totals of a transfer's progress callback to increments for all transfers together."""
+    """A progress callback for one transfer that converts running byte totals into increments.
+
+    The increments of concurrent transfers can then be added up.
+    """
 
     def __init__(self, moved: Callable[[int], None]) -> None:
         self._moved, self._so_far = moved, 0
@@ -160,12 +175,12 @@ class Moved:
         self._so_far = so_far
 
     def take_back(self) -> None:
-        """The transfer starts again."""
+        """Undo the progress reported so far, because the transfer restarts from the beginning."""
         self(0)
 
 
 async def each(items: Iterable[Item]) -> AsyncIterator[Item]:
-    """The items as an asynchronous iterator."""
+    """Yield the items of an ordinary iterable asynchronously."""
     for item in items:
         yield item
 
@@ -173,7 +188,7 @@ async def each(items: Iterable[Item]) -> AsyncIterator[Item]:
 async def in_flight(
     items: AsyncIterator[Item], work: Callable[[Item], Awaitable[None]], at_once: int = FILES_IN_FLIGHT
 ) -> None:
-    """Run `work` for every item, `at_once` at a time. The first error cancels the others and is raised."""
+    """Run `work` on each item, at most `concurrency` at a time. The first error cancels the rest and is raised."""
     slots = asyncio.Semaphore(at_once)
 
     async def run(item: Item) -> None:
@@ -192,16 +207,16 @@ async def in_flight(
     assert caller is not None
     cancelled = caller.cancelling()
     try:
-        # In a task of its own, because a group that fails cancels the task that it is in. Beside a cancellation by
-        # somebody else, one of the two would be lost, or left over.
+        # Run the TaskGroup in a separate task, because a failing group cancels the task that contains it. If the caller
+        # were cancelled at the same time, one of the two cancellations would be lost or left pending.
         await asyncio.create_task(run_all())
     except BaseExceptionGroup as failed:
         if caller.cancelling() > cancelled:
             raise asyncio.CancelledError from None
-        raise _first(failed) from None
+        raise _first_error(failed) from None
 
 
-def _first(failed: BaseExceptionGroup[BaseException]) -> BaseException:
+def _first_error(failed: BaseExceptionGroup[BaseException]) -> BaseException:
     error: BaseException = failed
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]

@@ -1,6 +1,7 @@
-"""An answer to what a synchronisation has asked: it is for the files that were shown, and for no others.
+"""The user's confirmation of a mass deletion. It applies only to the files that the user was shown.
 
-Much may happen before it is carried out, as while no node can be reached: a disk may be unmounted by then.
+The deletion may be carried out much later, for example once a node is reachable again. By then other files may be
+missing, perhaps because a disk was unmounted, and the confirmation must not cover those.
 """
 
 from __future__ import annotations
@@ -11,19 +12,23 @@ from blake3 import blake3
 
 
 def asked_about(keys: Collection[str]) -> str:
-    """What stands for the files of a question."""
+    """Return a hash that identifies this exact set of keys, to tie a confirmation to the files that were shown."""
     return blake3("\0".join(sorted(keys)).encode()).hexdigest(16)
 
 
 class Answer:
-    """The user has confirmed what these questions say. `about`: as of `asked_about`."""
+    """The sets of files whose deletion the user has confirmed, each identified by its `keys_digest`."""
 
-    def __init__(self, about: Collection[str] = ()) -> None:
-        self._about = frozenset(about)
-        self._files = set[str]()  # those that the questions were about, once they were found
+    def __init__(self, digests: Collection[str] = ()) -> None:
+        self._digests = frozenset(digests)
+        self._confirmed_keys = set[str]()  # the confirmed keys, filled in when `covers` sees a matching digest
 
     def holds(self, keys: Collection[str]) -> bool:
-        """Whether it is for these files. Some of them may be done already."""
-        if asked_about(keys) in self._about:
-            self._files.update(keys)
-        return bool(keys) and self._files.issuperset(keys)
+        """Return whether the user has confirmed the deletion of all these keys.
+
+        Once a confirmed set has been seen, any part of it is covered too, since some files may already have been
+        deleted.
+        """
+        if asked_about(keys) in self._digests:
+            self._confirmed_keys.update(keys)
+        return bool(keys) and self._confirmed_keys.issuperset(keys)

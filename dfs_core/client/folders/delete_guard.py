@@ -1,13 +1,13 @@
-"""What `sync` does not do without a question: removing nearly everything at once.
+"""Stop `sync` from removing nearly all files in one run unless the user confirms it.
 
-A disk that is not mounted, a new one, or a wrong key look like a folder from which somebody has removed all files. Two
-signs tell them from a deletion:
+An unmounted disk, a new disk or a wrong key all look as if the user had deleted every file. Two signs distinguish them
+from a real deletion:
 
-- A file system was mounted or unmounted since the last run, or has none of its files any more. Nothing is changed where
-  files are missing because of it, in either direction.
-- Nothing is left of what both sides had, or hardly anything. A deleted folder counts as one deletion, whatever was in
-  it, as long as something is left beside it. A renamed file is not gone, and as many new files replace a few old ones.
-  Only the removals wait for an answer.
+- A file system was mounted or unmounted since the last run, or no longer has any of its files. Where files are missing
+  for that reason, nothing is changed in either direction.
+- None or hardly any of the files that both sides had are left. A deleted directory counts as one deletion, however many
+  files it held, as long as something else is left next to it. Renamed files do not count, nor do a few old files that
+  were replaced by as many new ones. Only the removals wait for confirmation; the other steps are carried out.
 """
 
 from __future__ import annotations
@@ -33,26 +33,33 @@ from dfs_core.client.tree import Root, has_date, has_files
 from dfs_core.disk.mounts import mounts_of
 from dfs_core.errors import DfsError, NoMajority, Unconfirmed
 
-_NAMED = 3
-_COARSE_NS = 2 * 10**9  # the coarsest resolution of dates
+_NAMES_SHOWN = 3
+_COARSE_NS = 2 * 10**9  # the coarsest mtime resolution of any file system (FAT)
 
 
-def removed(steps: Sequence[Step], act: Act) -> list[Step]:
-    """The files that would be removed by such steps, and are neither renamed nor replaced by a folder, or in one by a
-    file.
+def removed(steps: Sequence[Step], action: Act) -> list[Step]:
+    """Return the steps with `action` (REMOVE or DELETE) that make a file disappear without a replacement.
+
+    Left out are files that seem to be renamed, files replaced by a directory, and files whose directory is replaced by
+    a file.
     """
-    adds = Act.STORE if act is Act.REMOVE else Act.RETRIEVE
+    adds = Act.STORE if action is Act.REMOVE else Act.RETRIEVE
     new = {step.pair.key: step.pair for step in steps if step.act is adds and None in step.pair and not step.is_folder}
     folders = {above for key in new for above in folders_above(key)}
-    alike: defaultdict[tuple[int, int], list[Pair]] = defaultdict(list)
+    candidates: defaultdict[tuple[int, int], list[Pair]] = defaultdict(list)
     for pair in new.values():
-        alike[_looks(pair)].append(pair)
+        candidates[_rename_signature(pair)].append(pair)
     found = []
     for step in steps:
         key = step.pair.key
-        if step.act is not act or step.is_folder or key in folders or any(above in new for above in folders_above(key)):
+        if (
+            step.act is not action
+            or step.is_folder
+            or key in folders
+            or any(above in new for above in folders_above(key))
+        ):
             continue
-        others = alike.get(_looks(step.pair), [])
+        others = candidates.get(_rename_signature(step.pair), [])
         same = next((number for number, other in enumerate(others) if _may_be_renamed(step.pair, other)), None)
         if same is None:
             found.append(step)
@@ -61,8 +68,8 @@ def removed(steps: Sequence[Step], act: Act) -> list[Step]:
     return found
 
 
-def _looks(pair: Pair) -> tuple[int, int]:
-    """Size and rounded date, to find renamed files quickly."""
+def _rename_signature(pair: Pair) -> tuple[int, int]:
+    """Return the size and rounded mtime of a file, as a dictionary key for finding renamed files quickly."""
     _, found, entry = pair
     if found is not None:
         return found.facts.st_size, found.facts.st_mtime_ns // _COARSE_NS
@@ -76,19 +83,23 @@ def _may_be_renamed(one: Pair, other: Pair) -> bool:
 
 
 def _is_missing(step: Step) -> bool:
-    """Whether a file was on disk at the last run, and is not now."""
+    """Return whether the step is for a file that was on disk at the last run and is missing now."""
     return step.pair.found is None and step.agreed is not None and not step.is_folder
 
 
 def _was_excluded(step: Step) -> bool:
-    """Whether a file would be removed that may have gone on one side to save space."""
+    """Return whether the step would remove a file that was excluded from the last run.
+
+    The user may have deleted such a file on one side only to save space.
+    """
     return step.act in (Act.REMOVE, Act.DELETE) and step.agreed is not None and step.agreed.was_excluded
 
 
 async def first_removal(client: Client, key: str, gone: Sequence[Step]) -> str:
-    """When the first of these files was removed from the key folder `key`, as `restore --since` takes it.
+    """Return the time at which the first file of `gone` was removed from the cluster, formatted for `restore --since`.
 
-    Without it, `restore -r` also brings back what was removed or renamed on purpose before. Empty: unknown.
+    `key` is the synced key prefix. Without `--since`, `restore -r` would also bring back files that were deliberately
+    removed or renamed earlier. Returns "" if the time is unknown.
     """
     keys = {step.pair.key for step in gone}
     first_ms = 0
@@ -100,10 +111,11 @@ async def first_removal(client: Client, key: str, gone: Sequence[Step]) -> str:
 
 
 class Checked(NamedTuple):
-    """What a run may do. `held`: parts of the folder that are left alone. `doubt`: why `gone` must not be removed, or
-    nothing may be done if that is empty.
+    """The delete guard's decision on which steps of a sync may be carried out.
 
-    `mounts`: to remember for the next run.
+    `skipped` has an error for each part of the folder that is left unchanged. `error` is set if the user must confirm
+    something: the removals in `unconfirmed_steps`, or the whole run if that is empty. `mounts` are the mount points to
+    record for the next run.
     """
 
     steps: list[Step]
@@ -114,67 +126,76 @@ class Checked(NamedTuple):
 
 
 class Guard:
-    """Looks at the steps of a run before the first one is done."""
+    """Checks the planned steps of a sync for mass deletions and missing disks before any step is carried out."""
 
-    def __init__(self, root: Root, agreement: SyncBase, options: SyncOptions) -> None:
-        self._folder, self._key, self._agreement = Path(os.path.realpath(root.path)), root.key, agreement
-        self._confirmed, self._most = options.confirmed, options.confirmed or options.max_delete
-        self._answer = options.answer
-        self.left_alone = set[str]()  # the key folders of disks where nothing is changed
+    def __init__(self, root: Root, sync_base: SyncBase, options: SyncOptions) -> None:
+        self._folder, self._key, self._sync_base = Path(os.path.realpath(root.path)), root.key, sync_base
+        self._confirmed, self._max_delete = options.confirmed, options.confirmed or options.max_delete
+        self._confirmation = options.answer
+        self.left_alone = set[str]()  # key prefixes of the disks on which nothing is changed
 
-    def check(self, steps: list[Step], survivors: Overlap | None) -> Checked:
-        """`survivors`: None if only a part was compared. Blocks."""
+    def check(self, steps: list[Step], overlap: Overlap | None) -> Checked:
+        """Decide which steps may be carried out and which need the user's confirmation. Does blocking I/O.
+
+        `overlap` is None if only part of the folder was compared.
+        """
         now = {mount.path for mount in mounts_of(self._folder)}
-        known = self._agreement.mounts() or now
-        held: list[Unconfirmed] = []
-        same = {
-            path for path in known & now if survivors is not None and not survivors.has_files_below(self._key_of(path))
+        known = self._sync_base.mounts() or now
+        skipped: list[Unconfirmed] = []
+        emptied = {
+            path for path in known & now if overlap is not None and not overlap.has_files_below(self._key_of(path))
         }
-        for before, after in self._changed_mounts(known, now, same):
+        for before, after in self._changed_mounts(known, now, emptied):
             mount = max(before | after, key=lambda path: len(path.parts))
             rest = [step for step in steps if not self._is_in(step, mount)]
-            if survivors is None:
-                steps = rest  # until everything is compared
+            if overlap is None:
+                steps = rest  # skip this disk until the next full comparison
                 self.left_alone.add(self._key_of(mount))
                 continue
             gone = [step for step in steps if self._is_in(step, mount) and _is_missing(step)]
             if self._confirmed or not gone:
-                known = known - before | after  # its files are here all the same
+                known = known - before | after  # the mount has changed, but its files are present or the user confirmed
                 continue
             gone = [step for step in gone if step.act is not Act.KEEP]
             if not gone:
                 continue
-            if self._answer.holds(_keys(gone)):
+            if self._confirmation.holds(_keys(gone)):
                 known = known - before | after
                 continue
-            state = "is mounted, unlike at" if mount in after else "is not mounted, as it was at"
+            state = "was mounted after" if mount in after else "is not mounted, but was at"
             if before == after:
-                state = "may be another disk than at"
-            text = f"{state} the last run, and lacks {_files(gone)}. Nothing was changed there"
-            doubt = self._doubt(mount, text, gone, "--yes")
+                state = "may be a different disk than at"
+            text = f"{state} the last run, and lacks {_format_count(gone)}. Nothing was changed there"
+            error = self._build_error(mount, text, gone, "--yes")
             if self._folder.is_relative_to(mount):
-                return Checked(steps, held, doubt, known)
-            held.append(doubt)
+                return Checked(steps, skipped, error, known)
+            skipped.append(error)
             steps = rest
             self.left_alone.add(self._key_of(mount))
         excluded = [step for step in steps if _was_excluded(step)]
-        if excluded and not self._confirmed and not self._answer.holds(_keys(excluded)):
-            fact = f"{self._named(excluded)} were excluded at the last run, so the other side keeps them"
-            text, wish = f"{fact}. To remove them, run sync once with --yes", f"remove {_files(excluded)} there, too"
+        if excluded and not self._confirmed and not self._confirmation.holds(_keys(excluded)):
+            reason = f"{self._format_files(excluded)} were excluded at the last run, so they stay on the other side"
+            text, effect = (
+                f"{reason}. To remove them, run sync once with --yes",
+                f"remove {_format_count(excluded)} on the other side, too",
+            )
             about = asked_about(_keys(excluded))
-            held.append(Unconfirmed(str(self._folder), text, len(excluded), wish, fact, about))
+            skipped.append(Unconfirmed(str(self._folder), text, len(excluded), effect, reason, about))
             steps = [step for step in steps if not _was_excluded(step)]
-        gone = [step for act in (Act.REMOVE, Act.DELETE) for step in self._in_doubt(steps, act, survivors)]
-        if self._answer.holds(_keys(gone)):
+        gone = [
+            step for action in (Act.REMOVE, Act.DELETE) for step in self._needing_confirmation(steps, action, overlap)
+        ]
+        if self._confirmation.holds(_keys(gone)):
             gone = []
-        return Checked(steps, held, self.too_many(gone) if gone else None, known, gone)
+        return Checked(steps, skipped, self.too_many(gone) if gone else None, known, gone)
 
     def _changed_mounts(
         self, known: set[Path], now: set[Path], lost: set[Path]
     ) -> Iterator[tuple[set[Path], set[Path]]]:
-        """What was mounted at the last run, and what is now. First comes the file system with the folder itself.
+        """Yield the old and new mount points for each change since the last run, as a pair of sets.
 
-        `lost`: file systems without any known file, as after another disk was mounted there.
+        A change of the file system that holds the folder itself comes first. `lost` are the mount points that have none
+        of their known files; they count as changed because another disk may have been mounted there.
         """
         before, after = ({path for path in some if self._folder.is_relative_to(path)} for some in (known, now))
         if before != after:
@@ -183,7 +204,7 @@ class Guard:
             yield known & {mount}, now & {mount}
 
     def _key_of(self, mount: Path) -> str:
-        """The key folder of a file system."""
+        """Return the key prefix that corresponds to the mount point `mount`."""
         if self._folder.is_relative_to(mount):
             return self._key
         return "/".join((self._key, *map(key_part, mount.relative_to(self._folder).parts)))
@@ -191,72 +212,77 @@ class Guard:
     def _is_in(self, step: Step, mount: Path) -> bool:
         return is_below(step.pair.key, self._key_of(mount))
 
-    def _in_doubt(self, steps: Sequence[Step], act: Act, survivors: Overlap | None) -> list[Step]:
-        """The files that must not be removed by this act without a confirmation."""
-        gone = removed(steps, act)
-        if self._most is not None:
-            return gone if len(gone) > self._most else []
+    def _needing_confirmation(self, steps: Sequence[Step], action: Act, overlap: Overlap | None) -> list[Step]:
+        """Return the steps with `action` (REMOVE or DELETE) that need the user's confirmation."""
+        gone = removed(steps, action)
+        if self._max_delete is not None:
+            return gone if len(gone) > self._max_delete else []
         if len(gone) < GONE_MIN:
-            if act is Act.DELETE and all(step.agreed is None for step in gone):
-                return []  # these were probably never in the store, so they will be kept
-            adds = Act.STORE if act is Act.REMOVE else Act.RETRIEVE
+            if action is Act.DELETE and all(step.agreed is None for step in gone):
+                return []  # these files were probably never stored, so they will be kept anyway
+            adds = Act.STORE if action is Act.REMOVE else Act.RETRIEVE
             new = sum(step.act is adds and None in step.pair and not step.is_folder for step in steps)
             if len(gone) <= new and not any(step.is_strange for step in gone):
                 return []
-        if survivors is None:
-            are_few = 0 < self._agreement.files() <= len(gone)
+        if overlap is None:
+            are_few = 0 < self._sync_base.files() <= len(gone)
         else:
-            are_few = survivors.are_few([step.pair.key for step in gone], on_disk=act is Act.REMOVE)
+            are_few = overlap.are_few([step.pair.key for step in gone], on_disk=action is Act.REMOVE)
         return gone if are_few else [step for step in gone if step.agreed is not None and step.agreed.was_doubted]
 
     def too_many(self, gone: Sequence[Step], removed_at: str = "") -> Unconfirmed:
-        """Why these files must not be removed without a confirmation. `removed_at`: as of `first_removal`."""
-        if self._most is not None:
-            reason = f"more than {self._most:,} files would be removed at once. None of them was"
-        elif gone[0].act is Act.DELETE:
-            reason = f"has {_files(gone)} that {self._key}/ in the store has lost. They were not deleted"
-        else:
-            state = f"lacks {_files(gone)}" if has_files(self._folder) else "is empty"
-            reason = f"{state}, as if a disk were not mounted or another one were. Nothing was removed from the store"
-        option = "--yes" if self._most is None else f"--max-delete {len(gone)}"
-        return self._doubt(self._folder, reason, gone, option, removed_at)
+        """Build the error that explains why the removals in `gone` need confirmation.
 
-    def _doubt(self, path: Path, reason: str, gone: Sequence[Step], option: str, removed_at: str = "") -> Unconfirmed:
-        """Say what a confirmation does, and how to get the files back instead."""
-        does, instead, wish = [], [], []
+        `removed_at` is the result of `first_removal_time`, for the suggested `restore` command.
+        """
+        if self._max_delete is not None:
+            reason = f"more than {self._max_delete:,} files would be removed in one run, so none was removed"
+        elif gone[0].act is Act.DELETE:
+            reason = f"has {_format_count(gone)} that are gone from {self._key}/ in the cluster. They were not deleted"
+        else:
+            state = f"lacks {_format_count(gone)}" if has_files(self._folder) else "is empty"
+            reason = f"{state}; perhaps its disk is not mounted or was replaced. Nothing was removed from the cluster"
+        option = "--yes" if self._max_delete is None else f"--max-delete {len(gone)}"
+        return self._build_error(self._folder, reason, gone, option, removed_at)
+
+    def _build_error(
+        self, path: Path, reason: str, gone: Sequence[Step], option: str, removed_at: str = ""
+    ) -> Unconfirmed:
+        """Build an Unconfirmed error that explains what confirming would do, and how to get the files back instead."""
+        does, instead, effect = [], [], []
         if lost := [step for step in gone if step.act is Act.REMOVE]:
-            does.append(f"removes {self._named(lost)} from {self._key}/ in the store, too")
+            does.append(f"removes {self._format_files(lost)} from {self._key}/ in the cluster, too")
             command = f"dfs-core sync {shlex.quote(str(self._folder))} {shlex.quote(self._key)} --down --yes"
             instead.append(f". To bring them back onto the disk instead, run '{command}'")
-            wish.append(f"remove {_files(lost)} from {self._key}/ in the store, too")
+            effect.append(f"remove {_format_count(lost)} from {self._key}/ in the cluster, too")
         if lost := [step for step in gone if step.act is Act.DELETE]:
-            does.append(f"deletes {self._named(lost)} here, too")
+            does.append(f"deletes {self._format_files(lost)} here, too")
             command = f"dfs-core restore -r {shlex.quote(self._key)}{f' --since {removed_at}' if removed_at else ''}"
-            instead.append(f". To bring them back to the store instead, run '{command}'")
-            wish.append(f"delete {_files(lost)} in {path}, too")
+            instead.append(f". To bring them back to the cluster instead, run '{command}'")
+            effect.append(f"delete {_format_count(lost)} in {path}, too")
         if lost := [step for step in gone if step.act is Act.RETRIEVE]:
-            does.append(f"retrieves {self._named(lost)} again")
-            wish.append(f"retrieve {_files(lost)} to {path}")
+            does.append(f"retrieves {self._format_files(lost)} again")
+            effect.append(f"retrieve {_format_count(lost)} to {path}")
         text = f"{reason}. With {option}, sync {' and '.join(does)}{''.join(instead)}"
-        return Unconfirmed(str(path), text, len(gone), " and ".join(wish), reason, asked_about(_keys(gone)))
+        return Unconfirmed(str(path), text, len(gone), " and ".join(effect), reason, asked_about(_keys(gone)))
 
-    def _named(self, steps: Sequence[Step]) -> str:
-        """ "5 files (a.jpg, b/c.jpg, d.jpg, …)"."""
-        names = [step.pair.key.removeprefix(f"{self._key}/") for step in steps[:_NAMED]]
-        more = ["…"] if len(steps) > _NAMED else []
-        return f"{_files(steps)} ({', '.join([*names, *more])})"
+    def _format_files(self, steps: Sequence[Step]) -> str:
+        """Format the number of files and the first few names, as in "5 files (a.jpg, b/c.jpg, d.jpg, …)"."""
+        names = [step.pair.key.removeprefix(f"{self._key}/") for step in steps[:_NAMES_SHOWN]]
+        more = ["…"] if len(steps) > _NAMES_SHOWN else []
+        return f"{_format_count(steps)} ({', '.join([*names, *more])})"
 
 
 def _keys(steps: Sequence[Step]) -> list[str]:
     return [step.pair.key for step in steps]
 
 
-def _files(steps: Sequence[Step]) -> str:
+def _format_count(steps: Sequence[Step]) -> str:
     return f"{len(steps):,} file{'s' * (len(steps) != 1)}"
 
 
 async def unconfirmed(client: Client) -> NoMajority:
-    """The error for a change that needs a complete list of keys, if no leader has confirmed it."""
+    """Return the NoMajority error to raise when a change needs an up-to-date key listing and no leader confirmed it."""
     status = await client.status()
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
     missing = [voter for voter in status.voters if voter not in up]

@@ -1,7 +1,8 @@
-"""Which files of a folder change, as Linux reports it: one watch for each folder, set before the folder is read.
+"""Watch a directory tree for changes with Linux's inotify.
 
-What cannot be watched is known (`FolderEvents.blind`), with the reason: the system's limits, or a share that other
-machines change, too.
+Each directory gets its own watch, which is set before the directory is listed so that no change is missed. Directories
+whose changes may go unnoticed are listed in `FolderEvents.unwatched` with the reason: a system limit was reached, or
+they are on a network share that other machines also modify.
 """
 
 from __future__ import annotations
@@ -22,13 +23,17 @@ _NAMES = flags.CREATE | flags.DELETE | flags.MOVED_FROM | flags.MOVED_TO
 _END = flags.DELETE_SELF | flags.MOVE_SELF | flags.UNMOUNT
 _MASK = _CONTENT | _NAMES | flags.DELETE_SELF | flags.MOVE_SELF | flags.ONLYDIR | flags.EXCL_UNLINK
 _LIMITS = {
-    errno.ENOSPC: ("the system's limit of watched folders is reached", "fs.inotify.max_user_watches", 1_048_576),
-    errno.EMFILE: ("the system's limit of watching programs is reached", "fs.inotify.max_user_instances", 1024),
+    errno.ENOSPC: ("the system's limit on watched directories is reached", "fs.inotify.max_user_watches", 1_048_576),
+    errno.EMFILE: ("the system's limit on inotify instances is reached", "fs.inotify.max_user_instances", 1024),
 }
 
 
 class Noticed(NamedTuple):
-    """What has changed. `lost`: events are missing. `ended`: the folder must be watched anew."""
+    """The paths that changed in a watched directory tree.
+
+    `lost` means that the kernel dropped events. `ended` means that the watches are no longer valid and the caller must
+    create a new `FolderEvents`.
+    """
 
     paths: frozenset[Path] = frozenset()
     lost: bool = False
@@ -39,29 +44,30 @@ class Noticed(NamedTuple):
 
 
 class FolderEvents:
-    """Watches a folder and all folders in it. All methods block but `fileno`."""
+    """Watches a directory and all its subdirectories with inotify. All methods except `fileno` do blocking I/O."""
 
-    def __init__(self, folder: Path, inside: Callable[[Path], Iterator[Path]]) -> None:
-        """`inside` returns a folder and those below it that are to be watched, each before it is read.
+    def __init__(self, folder: Path, walk_dirs: Callable[[Path], Iterator[Path]]) -> None:
+        """Start watching `folder`. Raises OSError if it does not exist.
 
-        OSError: there is no such folder.
+        `walk_dirs` yields a given directory and those of its subdirectories that should be watched. It must yield each
+        one before listing it.
         """
-        self._folder, self._inside = folder, inside
+        self._folder, self._walk_dirs = folder, walk_dirs
         self._paths: dict[int, Path] = {}
-        self._unwatched: dict[Path, str] = {}
-        self._written: set[Path] = set()  # files that somebody writes to, and has not closed
+        self._watch_errors: dict[Path, str] = {}
+        self._written: set[Path] = set()  # files that were written to and not closed yet
         self._mounts = mounts_of(folder)
         self._inotify: INotify | None = None
-        facts = folder.stat()
-        self._identity = facts.st_dev, facts.st_ino
+        folder_stat = folder.stat()
+        self._identity = folder_stat.st_dev, folder_stat.st_ino
         try:
             self._inotify = INotify(nonblocking=True)
             self.watch(folder)
         except OSError as error:
-            self._unwatched[folder] = _reason(error)
+            self._watch_errors[folder] = _reason(error)
 
     def fileno(self) -> int:
-        """Readable when something has changed. -1: nothing is watched."""
+        """Return a file descriptor that becomes readable when there are events, or -1 if nothing is watched."""
         return self._inotify.fileno() if self._inotify is not None else -1
 
     def close(self) -> None:
@@ -72,39 +78,40 @@ class FolderEvents:
 
     @property
     def blind(self) -> dict[Path, str]:
-        """Folders with changes that may not be noticed, and the reasons."""
+        """The directories in which changes may go unnoticed, each with the reason."""
         shares = [mount.path for mount in self._mounts if changes_unseen(mount.kind)]
-        return self._unwatched | {
+        return self._watch_errors | {
             path
             if path.is_relative_to(self._folder)
-            else self._folder: "this file system reports only changes that are made here"
+            else self._folder: "this file system does not report changes made by other machines"
             for path in shares
         }
 
     def watch(self, folder: Path) -> None:
-        """Watch a folder and all folders in it, also if other ones were excluded before."""
-        for path in self._inside(folder):
+        """Add watches for `folder` and its subdirectories. Call it again after exclude patterns have changed."""
+        for path in self._walk_dirs(folder):
             try:
                 if self._inotify is not None:
                     self._paths[self._inotify.add_watch(path, _MASK)] = path
             except OSError as error:
-                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # a comparison reports the last one
-                    self._unwatched[path] = _reason(error)
+                if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.EACCES):  # the comparison reports EACCES
+                    self._watch_errors[path] = _reason(error)
 
     def read(self, *, everywhere: bool) -> Noticed:
-        """What has changed since the last call. New folders are watched from now on.
+        """Return the changes since the last call, and start watching any new directories.
 
-        `everywhere`: also what may have changed unnoticed.
+        With `everywhere`, also return the paths that may have changed without an event: unwatched directories and files
+        that are still open for writing.
         """
-        noticed = self._look_again() if everywhere else Noticed()
+        changes = self._poll() if everywhere else Noticed()
         for wd, mask, _, name in self._inotify.read(timeout=0) if self._inotify is not None else ():
             if mask & flags.Q_OVERFLOW:
-                noticed |= Noticed(lost=True)
-            elif wd in self._paths:  # otherwise it was moved out of the folder
-                noticed |= self._changed(wd, mask, name)
-        return noticed
+                changes |= Noticed(lost=True)
+            elif wd in self._paths:  # otherwise the directory was moved out of the tree
+                changes |= self._handle_event(wd, mask, name)
+        return changes
 
-    def _changed(self, wd: int, mask: int, name: str) -> Noticed:
+    def _handle_event(self, wd: int, mask: int, name: str) -> Noticed:
         path = self._paths[wd] / name
         if mask & flags.IGNORED:
             del self._paths[wd]
@@ -112,8 +119,8 @@ class FolderEvents:
             return Noticed(frozenset((path,)), ended=path == self._folder and bool(mask & _END))
         elif mask & flags.ISDIR:
             if mask & flags.MOVED_FROM:
-                self._forget(path)
-            elif mask & (flags.CREATE | flags.MOVED_TO | flags.ATTRIB):  # maybe it may be read from now on
+                self._unwatch(path)
+            elif mask & (flags.CREATE | flags.MOVED_TO | flags.ATTRIB):  # ATTRIB: it may have become readable
                 self.watch(path)
         elif mask & flags.MODIFY:
             self._written.add(path)
@@ -121,25 +128,30 @@ class FolderEvents:
         self._written.discard(path)
         return Noticed(frozenset((path,)))
 
-    def _forget(self, folder: Path) -> None:
-        """The folder was moved away."""
+    def _unwatch(self, folder: Path) -> None:
+        """Remove the watches of a directory that was moved away, and of its subdirectories."""
         for wd in [wd for wd, path in self._paths.items() if path.is_relative_to(folder)]:
             del self._paths[wd]
             with contextlib.suppress(OSError):
                 if self._inotify is not None:
                     self._inotify.rm_watch(wd)
 
-    def _look_again(self) -> Noticed:
-        """Files that are still written to, and folders that are not watched."""
-        is_same = identity_of(self._folder) == self._identity  # no event tells that a folder above was renamed
+    def _poll(self) -> Noticed:
+        """Return the files that are still open for writing and the unwatched directories, and retry watching the
+        latter.
+
+        The result has `ended` set if inotify is unavailable, the root directory was replaced, or the mounts have
+        changed.
+        """
+        is_same = identity_of(self._folder) == self._identity  # renaming a parent directory causes no event
         if self._inotify is None or not is_same or mounts_of(self._folder) != self._mounts:
             return Noticed(ended=True)
-        blind, written = self.blind, self._written
-        self._unwatched, self._written = {}, set()
-        for folder in blind:  # the reason may be gone
-            if not any(above in blind for above in folder.parents):
+        unwatched, written = self.blind, self._written
+        self._watch_errors, self._written = {}, set()
+        for folder in unwatched:  # the limit may have been raised since
+            if not any(above in unwatched for above in folder.parents):
                 self.watch(folder)
-        return Noticed(frozenset(written) | blind.keys())
+        return Noticed(frozenset(written) | unwatched.keys())
 
 
 def _reason(error: OSError) -> str:

@@ -1,10 +1,14 @@
-"""Which key the store has for a file that has another name on disk.
+"""Match local files with their keys when the name on disk differs from the name in the cluster.
 
-- On a Mac, names are composed; a folder that was copied from an old Mac to Linux has decomposed ones. Both look the
-  same, so a file that the store has in one form is not stored beside it in the other.
-- A file whose name the disk refused has the one that `writing.other_name` makes.
+Names differ for two reasons:
 
-Outside of a Mac, a folder may also have two files whose names only differ in their form. Each then keeps its own name.
+- Unicode normalization. On a Mac, names are composed (NFC); a directory that was copied from an old Mac to Linux has
+  decomposed names (NFD). Both look the same, so a file that the cluster has in one form must not be stored again in the
+  other.
+- A file whose name the file system rejected was downloaded under a substitute name (`local_writer.other_name`).
+
+Except on a Mac, a directory can also hold two files whose names differ only in their normal form. Each then keeps its
+own name.
 """
 
 from __future__ import annotations
@@ -27,48 +31,58 @@ from dfs_core.encoding.control_messages import KeyEntry
 from dfs_core.errors import Refused
 from dfs_core.model.ids import spellings
 
-Level = Mapping[str, KeyEntry | None]  # names directly in a key folder; None: a folder, or nothing certain is known
-_OTHER_NAME = re.compile(r"~[0-9a-f]{8}(?:\.[^/]*)?(?:/|$)")
+# The names directly under a key prefix. The value is None for a subfolder, or if the entry is not known for certain.
+Level = Mapping[str, KeyEntry | None]
+_SUBSTITUTE_NAME = re.compile(r"~[0-9a-f]{8}(?:\.[^/]*)?(?:/|$)")
 
 
 def _may_differ(name: str) -> bool:
-    """Whether the store may have a file with this name, or path, under another one."""
-    is_odd = "~" in name and _OTHER_NAME.search(name) is not None
-    return is_odd or (not name.isascii() and len(spellings(name)) > 1)
+    """Return whether this local name or path may be spelled differently in the cluster.
+
+    That is the case if it looks like a substitute for a rejected name, or has more than one Unicode normal form.
+    """
+    is_substitute = "~" in name and _SUBSTITUTE_NAME.search(name) is not None
+    return is_substitute or (not name.isascii() and len(spellings(name)) > 1)
 
 
 class NameMapper:
-    """Finds the keys of files in a folder. It is fastest in the order of the files' own keys."""
+    """Finds the key of a local file that is stored under another Unicode form, or under a name that the disk rejected.
+
+    Lookups are fastest in key order, because only the listings along the current path are cached.
+    """
 
     def __init__(self, root: Root, names_in: Callable[[str], Awaitable[Level]]) -> None:
-        """`root.key`: as in the store. `names_in`: what the store has in a key folder."""
+        """`root.key` must be spelled as in the cluster. `names_in` lists the names directly under a key prefix."""
         self._root, self._names_in = root, names_in
-        self._levels: dict[str, Level] = {}
-        self._others: dict[str, dict[str, str]] = {}  # by folder: the names that disks have instead of those in a level
-        self._folder = root.key, [root.key], root.key  # the last one of `_folders`
+        self._listings: dict[str, Level] = {}
+        self._substitutes: dict[str, dict[str, str]] = {}  # per key prefix: substitute name -> stored name
+        self._folder = root.key, [root.key], root.key  # the last argument and result of `_matching_prefixes`
 
     def may_differ(self, key: str) -> bool:
-        """Whether the store may have the file on disk with this key under another one."""
+        """Return whether the local file whose path gives `key` may be stored under a differently spelled key."""
         return _may_differ(key[len(self._root.key) :])
 
     async def find(self, key: str) -> tuple[str, KeyEntry | None]:
-        """The key for a file that would have this one by its name, which the store has not, and the entry.
+        """Return the key to use for a local file, and the stored version under that key.
 
-        Without an entry it is a new file, whose folder may still have another name in the store.
+        `key` is derived from the file's path and does not exist in the cluster. The version is None for a new file. Its
+        key can still differ from `key`, if a parent folder is spelled differently in the cluster.
         """
         if not self.may_differ(key):
             return key, None
         above, _, part = key.rpartition("/")
-        there, new = await self._folders(above)
-        for folder in there:
+        matches, new = await self._matching_prefixes(above)
+        for folder in matches:
             if folder != above or _may_differ(part):
-                for name in await self._alike(part, folder):
+                for name in await self._matching_names(part, folder):
                     if await self._is_free(f"{folder}/{name}", key):
-                        return f"{folder}/{name}", self._levels[folder][name]
+                        return f"{folder}/{name}", self._listings[folder][name]
         return f"{new}/{part}" if await self._is_free(f"{new}/{part}", key) else key, None
 
     async def _is_free(self, stored: str, key: str) -> bool:
-        """Whether no file on this disk but that of `key` has the names of a stored key."""
+        """Return whether the local file for `key` may use the key `stored`, because no other local file has that
+        name.
+        """
         if stored == key:
             return True
         named, path = (self._path(one) for one in (stored, key))
@@ -79,83 +93,95 @@ class NameMapper:
     def _path(self, key: str) -> Path:
         return Path(self._root.path, *map(file_name, key[len(self._root.key) + 1 :].split("/")))
 
-    async def _folders(self, key: str) -> tuple[list[str], str]:
-        """The key folders that look like a folder on disk, its own name first, and the one for its new files."""
+    async def _matching_prefixes(self, key: str) -> tuple[list[str], str]:
+        """Return the key prefixes that may correspond to the local directory `key`, and the prefix for new files in it.
+
+        The prefix with the exact spelling comes first in the list.
+        """
         if key != self._folder[0]:
             root = new = self._root.key
-            there = [root]
+            matches = [root]
             for part in key[len(root) + 1 :].split("/") if key != root else ():
                 if _may_differ(part):
-                    there = [f"{one}/{name}" for one in there for name in await self._alike(part, one)]
+                    matches = [f"{one}/{name}" for one in matches for name in await self._matching_names(part, one)]
                 else:
-                    there = [f"{one}/{part}" for one in there]
-                new = there[0] if there else f"{new}/{part}"
-            self._folder = key, there, new
-            above = {one for name in (*there, new) for one in (name, *folders_above(name))}
-            self._levels = {folder: level for folder, level in self._levels.items() if folder in above}
-            self._others = {folder: names for folder, names in self._others.items() if folder in above}
+                    matches = [f"{one}/{part}" for one in matches]
+                new = matches[0] if matches else f"{new}/{part}"
+            self._folder = key, matches, new
+            above = {one for name in (*matches, new) for one in (name, *folders_above(name))}
+            self._listings = {folder: listing for folder, listing in self._listings.items() if folder in above}
+            self._substitutes = {folder: names for folder, names in self._substitutes.items() if folder in above}
         return self._folder[1:]
 
-    async def _alike(self, part: str, folder: str) -> list[str]:
-        """The names in a key folder that a file or folder may have that has this one on disk, its own first."""
-        if folder not in self._levels:
-            self._levels[folder] = await self._names_in(folder)
-        level, forms = self._levels[folder], spellings(part)
-        found = [one for one in forms if one in level]
-        if _OTHER_NAME.search(part):
-            if folder not in self._others:
-                self._others[folder] = {key_part(other_name(file_name(one))): one for one in level}
-            refused = self._others[folder]
+    async def _matching_names(self, part: str, folder: str) -> list[str]:
+        """Return the names under the key prefix `folder` that may correspond to the local name `part`, exact match
+        first.
+        """
+        if folder not in self._listings:
+            self._listings[folder] = await self._names_in(folder)
+        listing, forms = self._listings[folder], spellings(part)
+        found = [one for one in forms if one in listing]
+        if _SUBSTITUTE_NAME.search(part):
+            if folder not in self._substitutes:
+                self._substitutes[folder] = {key_part(other_name(file_name(one))): one for one in listing}
+            refused = self._substitutes[folder]
             found += [refused[one] for one in forms if one in refused and refused[one] not in found]
         return found
 
 
 class DiskForms:
-    """Finds the files and folders on disk that look like those of the store, but have another Unicode form.
+    """Finds the local files and directories whose names differ from a key only in their Unicode normal form.
 
-    They take what is retrieved for them, unless the store has a file or folder for either form.
+    A download then goes to the existing file instead of creating a second one that looks the same, unless the cluster
+    has both forms of the name.
     """
 
     def __init__(self, folder: Path, prefix: str, names_in: Callable[[str], Awaitable[Level]]) -> None:
-        """`folder`: what is below the key folder `prefix` is retrieved into it."""
+        """`folder` is the local directory into which the keys below `prefix` are downloaded."""
         self._folder, self._prefix, self._names_in = folder, prefix, names_in
-        self._level: tuple[str, Level] = "", {}
-        self._last = prefix, folder  # a key folder, and where it is on disk
+        self._listing: tuple[str, Level] = "", {}
+        self._last = prefix, folder  # the last key prefix that was resolved, and its local directory
 
     async def find(self, key: str, alike: dict[Path, Path]) -> None:
-        """Add to `alike` which file or folder on disk has the place of `key`, or of a folder above it."""
+        """Check whether `key` or one of its parent folders exists on disk under another Unicode form.
+
+        Each match is added to `alike`, which maps the expected path to the existing one.
+        """
         above, _, part = key.rpartition("/")
         if above != self._last[0]:
             path, folder = self._folder, self._prefix
             for one in above[len(folder) :].strip("/").split("/"):
-                path = await self._of(folder, one, path, alike)
+                path = await self._resolve_part(folder, one, path, alike)
                 folder = f"{folder}/{one}" if folder else one
             self._last = above, path
-        await self._of(above, part, self._last[1], alike)
+        await self._resolve_part(above, part, self._last[1], alike)
 
-    async def _of(self, above: str, part: str, folder: Path, alike: dict[Path, Path]) -> Path:
+    async def _resolve_part(self, above: str, part: str, folder: Path, alike: dict[Path, Path]) -> Path:
         path = folder / file_name(part)
         if path in alike:
             return alike[path]
         forms = () if part.isascii() else spellings(part)[1:]
-        if forms and (found := await asyncio.to_thread(_in_form, path, forms)):
-            if self._level[0] != above:
-                self._level = above, await self._names_in(above)
-            if key_part(found.name) not in self._level[1]:
+        if forms and (found := await asyncio.to_thread(_existing_variant, path, forms)):
+            if self._listing[0] != above:
+                self._listing = above, await self._names_in(above)
+            if key_part(found.name) not in self._listing[1]:
                 alike[path] = found
                 return found
         return path
 
 
-def _in_form(path: Path, forms: Iterable[str]) -> Path | None:
-    """The file or folder with one of these names, if there is none with the name of `path`. Blocks."""
+def _existing_variant(path: Path, forms: Iterable[str]) -> Path | None:
+    """Return the existing sibling of `path` that is named like one of `forms`. Does blocking I/O.
+
+    Returns None if there is none, or if `path` itself exists.
+    """
     if os.path.lexists(path):
         return None
     return next((one for one in map(path.with_name, map(file_name, forms)) if os.path.lexists(one)), None)
 
 
 async def listed(client: Client, folder: str) -> Level:
-    """What the node says of a key folder."""
+    """Fetch the names directly under the key prefix `folder` from the node."""
     found: dict[str, KeyEntry | None] = {}
     prefix, after = f"{folder}/" if folder else "", ""
     while True:
@@ -173,7 +199,7 @@ async def listed(client: Client, folder: str) -> Level:
 
 
 def levels_of(keys: Iterable[tuple[str, KeyEntry | None]]) -> Mapping[str, Level]:
-    """The same from known keys and key folders, by folder."""
+    """Build the listing of each key prefix from keys that are already known, without a request to the node."""
     found: defaultdict[str, dict[str, KeyEntry | None]] = defaultdict(dict)
     for key, entry in keys:
         above, _, part = key.rpartition("/")
@@ -187,26 +213,31 @@ def levels_of(keys: Iterable[tuple[str, KeyEntry | None]]) -> Mapping[str, Level
 
 
 async def in_store(client: Client, root: Root, others: Sequence[Root] = ()) -> tuple[Root, bool]:
-    """A folder with the key as the store spells it, and whether that exists. `others`: what is stored with it."""
+    """Return `root` with its key spelled as in the cluster, and whether that key prefix exists.
+
+    The spelling is left unchanged if the cluster's spelling belongs to a sibling directory, or to one of `others`, the
+    roots that are uploaded in the same call.
+    """
     key, exists = await find_folder(client, root.key)
     name, own = (one.rpartition("/")[2] for one in (key, root.key))
     if any(other.key == key != root.key for other in others) or (
-        name != own and await asyncio.to_thread(_has_brother, root.path, name)
+        name != own and await asyncio.to_thread(_has_sibling, root.path, name)
     ):
-        return root, False  # the store has another folder of this disk
+        return root, False  # that key prefix belongs to another local directory
     return root._replace(key=key), exists
 
 
-def _has_brother(folder: str, part: str) -> bool:
-    """Whether another folder beside this one has the name for a part of a key. Blocks."""
+def _has_sibling(folder: str, part: str) -> bool:
+    """Return whether a different directory next to `folder` has the name for the key part `part`. Does blocking I/O."""
     path = Path(os.path.normpath(Path(folder).absolute()))
     return is_another(path, path.parent / file_name(part))
 
 
 async def find_folder(client: Client, key: str) -> tuple[str, bool]:
-    """The key folder that looks like `key`, and whether it exists. Each part may have another normal form.
+    """Return the key prefix `key` as it is spelled in the cluster, and whether it exists.
 
-    If it does not exist, it is in the existing folder that looks like the one above it.
+    Each part of the path may be in a different Unicode normal form. If the prefix does not exist, its existing parents
+    still get the cluster's spelling.
     """
     if first := await _first_below(client, key):
         return next((one for one in spellings(key) if is_below(first, one)), key), True
@@ -221,21 +252,21 @@ async def find_folder(client: Client, key: str) -> tuple[str, bool]:
 
 
 async def _first_below(client: Client, key: str) -> str:
-    """The first key in a folder, which the node also finds in another normal form; empty if there is none."""
+    """Return the first key below the prefix `key`, or "" if there is none. The node also tries other Unicode forms."""
     entries = (await lasting(partial(client.page_keys, f"{key}/", limit=1, folders=True))).entries
     return entries[0].key if entries else ""
 
 
 def is_another(path: Path, named: Path) -> bool:
-    """Whether the name `named` belongs to another file than `path`, or to another folder. Blocks."""
+    """Return whether `named` exists and is a different file (or directory) than `path`. Does blocking I/O."""
     try:
         there = named.lstat()
     except OSError:
         return False
     try:
         here = path.lstat()
-    except OSError:  # it was just removed
+    except OSError:  # the file was just removed
         return True
     if os.path.samestat(there, here) or stat.S_ISDIR(there.st_mode) != stat.S_ISDIR(here.st_mode):
-        return False  # this disk does not distinguish the two forms, or `path` had to leave this name to a folder
-    return PossibleNames().is_own(named)  # a disk may find it for a name that differs in upper and lower case
+        return False  # the disk treats both forms as one name, or `path` was renamed because a directory has this name
+    return PossibleNames().is_own(named)  # a case-insensitive disk also finds names that differ in case

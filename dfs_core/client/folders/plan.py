@@ -1,7 +1,8 @@
-"""What `sync` does with each file: the comparison, and a pure decision about each pair.
+"""Plan a sync: compare a local directory with its keys, and choose an action for each file.
 
-In one direction, the other side gets what is missing or changed. In both directions, the last common state tells which
-side has changed. Without it nothing counts as removed, so losing the record loses no file.
+The choice itself (`decide`) is a pure function. In a one-way sync, the destination gets whatever is missing or changed.
+In a two-way sync, the sync base (the last state that both sides had in common) shows which side has changed. A file
+without an entry in the sync base never counts as removed, so losing the sync base loses no file.
 """
 
 from __future__ import annotations
@@ -48,19 +49,19 @@ from dfs_core.client.tree import Facts, Problem, Root, Walked, needs_entry
 from dfs_core.disk.mounts import devices_without_ctime
 from dfs_core.limits import INLINE_BYTES_MAX, LIST_PAGE_MAX
 
-_LISTED_MIN = 100
+_HASH_LISTING_MIN = 100
 
 
 class Act(StrEnum):
-    """What is done with one file."""
+    """The action that a sync takes for one file."""
 
     NONE = "none"
-    AGREE = "agree"  # both sides are the same, but this is not recorded
-    KEEP = "keep"  # only the following side has it, and it stays there
+    AGREE = "agree"  # both sides match, but the sync base does not record that yet
+    KEEP = "keep"  # only the destination has the file, and it stays there
     STORE = "store"
     RETRIEVE = "retrieve"
-    REMOVE = "remove"  # in the store
-    DELETE = "delete"  # on disk
+    REMOVE = "remove"  # remove the key from the cluster
+    DELETE = "delete"  # delete the local file
     CONFLICT = "conflict"  # both sides have changed
 
 
@@ -68,7 +69,7 @@ _SAME = (Act.NONE, Act.AGREE)
 
 
 class Step(NamedTuple):
-    """What happens to one file. `agreed`: what is known of it."""
+    """The planned action for one file. `base` is the file's entry in the sync base (its state at the last sync)."""
 
     pair: Pair
     act: Act
@@ -80,14 +81,16 @@ class Step(NamedTuple):
 
     @property
     def size(self) -> int:
-        """The bytes on disk, or else in the store."""
+        """The size of the local file, or of the stored version if there is no local file. 0 for a directory."""
         _, found, entry = self.pair
         if self.is_folder:
             return 0
         return found.facts.st_size if found is not None else entry.size if entry is not None else 0
 
     def doubted(self) -> SyncBaseEntry:
-        """What to remember of a file that is gone on one side, until somebody confirms that it was deleted."""
+        """Return the sync base entry that marks this file as missing on one side, with its deletion not yet
+        confirmed.
+        """
         key, found, entry = self.pair
         if self.agreed is not None:
             return self.agreed if self.agreed.was_doubted else self.agreed._replace(ctime_ns=DOUBTED_NS)
@@ -98,33 +101,36 @@ class Step(NamedTuple):
 
     @property
     def is_strange(self) -> bool:
-        """Whether the file is not known to have been on both sides."""
+        """Whether there is no record that both sides ever had this file."""
         return self.agreed is None or self.agreed.ctime_ns == STRANGE_NS
 
 
-def decide(pair: Pair, policy: FolderPolicy, agreed: SyncBaseEntry | None = None, same: Same = Same.SURE) -> Act:
-    """What to do with a file or key. `agreed`: what is known of it. `same`: whether both sides have one content."""
+def decide(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None = None, same: Same = Same.SURE) -> Act:
+    """Choose the sync action for one file.
+
+    `base` is the file's state at the last sync, if known. `same` says whether both sides have the same content.
+    """
     key, found, entry = pair
     if found is None or entry is None:
-        return _decide_alone(pair, policy, agreed)
-    is_both = policy.leads is Direction.BOTH
+        return _decide_one_sided(pair, policy, base)
+    is_two_way = policy.leads is Direction.BOTH
     now = SyncBaseEntry.of(key, 0, found.facts)
-    is_current = agreed is not None and agreed.version == entry.version
-    if same is not Same.NO and has_attributes(found, entry, agreed):
-        is_noted = agreed is not None and is_current and agreed.has_facts(now) and agreed.is_surely(now)
-        return Act.NONE if is_noted and agreed is not None and (agreed.shared or not policy.agreed_only) else Act.AGREE
-    if not is_both:
+    is_current = base is not None and base.version == entry.version
+    if same is not Same.NO and has_attributes(found, entry, base):
+        is_recorded = base is not None and is_current and base.has_facts(now) and base.is_surely(now)
+        return Act.NONE if is_recorded and base is not None and (base.shared or not policy.agreed_only) else Act.AGREE
+    if not is_two_way:
         return Act.STORE if policy.leads is Direction.UP else Act.RETRIEVE
-    if is_current or (agreed is not None and agreed.is_newer(entry)):
+    if is_current or (base is not None and base.is_newer(entry)):
         return Act.STORE
-    had_content = agreed is not None and agreed.has_content(now)
+    had_content = base is not None and base.has_content(now)
     return Act.RETRIEVE if had_content or is_folder_key(key) else Act.CONFLICT
 
 
-def _decide_alone(pair: Pair, policy: FolderPolicy, agreed: SyncBaseEntry | None) -> Act:
-    """Only one side has the file."""
+def _decide_one_sided(pair: Pair, policy: FolderPolicy, base: SyncBaseEntry | None) -> Act:
+    """Choose the sync action for a file that exists on only one side."""
     key, found, entry = pair
-    had_both = agreed is not None and agreed.shared and (entry is None or agreed.version == entry.version)
+    had_both = base is not None and base.shared and (entry is None or base.version == entry.version)
     removes = policy.removes and (had_both or not policy.agreed_only)
     if policy.leads is Direction.UP:
         return Act.STORE if found is not None else Act.REMOVE if removes else Act.KEEP
@@ -133,15 +139,16 @@ def _decide_alone(pair: Pair, policy: FolderPolicy, agreed: SyncBaseEntry | None
     if entry is not None:
         return Act.REMOVE if removes else Act.RETRIEVE
     assert found is not None
-    unchanged = agreed is not None and agreed.has_content(SyncBaseEntry.of(key, 0, found.facts))
+    unchanged = base is not None and base.has_content(SyncBaseEntry.of(key, 0, found.facts))
     return Act.DELETE if removes and unchanged else Act.STORE
 
 
 class SyncOptions(NamedTuple):
-    """How to synchronise.
+    """The options of a sync run.
 
-    `max_delete`: how many files may be removed on a side at once; None: decide by what is left. `confirmed`: so many
-    may be removed this time, whatever is left. `answer`: these files may, too.
+    `max_delete` is the number of files that one run may remove on each side; if it is None, the delete guard decides by
+    how many files are left. `confirmed` is the number of removals that the user has allowed for this run, however few
+    files are left. `confirmation` names specific files that may be removed as well.
     """
 
     policy: FolderPolicy = SYNC[Direction.UP]
@@ -153,73 +160,78 @@ class SyncOptions(NamedTuple):
 
 
 class Compared(NamedTuple):
-    """What a comparison has seen."""
+    """A summary of the comparison between a local directory and its keys."""
 
-    same: int  # files that were the same on both sides
-    stale: bool  # no leader confirmed the keys
-    left_out: list[str]  # data of dfs itself
-    respelled: frozenset[str] = frozenset()  # key folders where something has another name on disk than in the store
-    excluded: int = 0  # files and folders on disk that patterns leave out
-    conflicts: tuple[str, ...] = ()  # paths of conflict copies (`replace.conflict_name`)
+    same: int  # the number of files that matched on both sides
+    stale: bool  # no leader confirmed the key listing
+    left_out: list[str]  # paths that were skipped because they hold dfs's own data
+    respelled: frozenset[str] = frozenset()  # key prefixes with a name that differs between disk and cluster
+    excluded: int = 0  # the number of local files and directories that patterns exclude
+    conflicts: tuple[str, ...] = ()  # paths of conflict copies (`safe_replace.conflict_name`)
 
 
 class Planner:
-    """One comparison of a folder with a key folder."""
+    """Compares a local directory with its keys once, and produces the steps that bring them in sync."""
 
     def __init__(
         self,
         client: Client,
         root: Root,
         options: SyncOptions,
-        agreement: SyncBase,
-        seen: StatCache,
+        sync_base: SyncBase,
+        stat_cache: StatCache,
         failed: Callable[[Problem], None],
     ) -> None:
         """`failed` is called for each file that cannot be compared."""
         self._client, self._root, self._policy = client, root, options.policy
-        self._agreement, self._seen = agreement, seen
+        self._sync_base, self._stat_cache = sync_base, stat_cache
         self._how = Walked(options.policy.links is Links.KEEP, folders=True, excluded=options.excluded)
         self._failed = failed
         self.compared = Compared(0, False, [])
-        self.stored_folders: set[str] = set()  # the entries of folders in the store
+        self.stored_folders: set[str] = set()  # keys of the folder entries in the cluster
         self.survivors = Overlap()
-        self.forgotten: list[str] = []  # known keys that are gone on both sides
-        self.settled: dict[
-            str, SyncBaseEntry
-        ] = {}  # files that were stored at an earlier run, although its answer was lost
-        self.excluded: dict[str, SyncBaseEntry] = {}  # what is known of excluded files, which may go and come unseen
+        self.forgotten: list[str] = []  # keys in the sync base that are gone on both sides
+        # Files that an earlier run uploaded successfully without receiving the response.
+        self.settled: dict[str, SyncBaseEntry] = {}
+        # Updated sync base entries of excluded files, which may be deleted or created unnoticed.
+        self.excluded: dict[str, SyncBaseEntry] = {}
         self.lost: frozenset[str] = frozenset()  # keys whose content no node can read now
-        self._on_disk: dict[str, str] = {}  # stored keys whose names differ on disk, with those that fit there
+        self._local_keys: dict[str, str] = {}  # stored key -> key derived from the local name, where they differ
         self._changed: frozenset[str] | None = None
-        self._confirming = PageRetry()
-        self.parts: list[str] = []  # the keys that were compared, with everything below them
+        self._page_retry = PageRetry()
+        self.parts: list[str] = []  # the keys that were compared, each with everything below it
 
     async def steps(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> list[Step]:
-        """The steps for all files, or for these keys and what is below them. Files without a difference have none.
+        """Compare both sides and return a step for each file that needs one.
 
-        `changed`: the keys of files that may differ from what is known of them although the ctime is the same, since
-        their disk does not store it. None: all on such disks.
+        If `only` is not empty, compare only those keys and everything below them. `changed` matters only on file
+        systems that do not store a ctime: there, the files with these keys are read even if their attributes are
+        unchanged. If it is None, all files on such file systems are read.
         """
-        self._changed = None if changed is None else frozenset(map(_any_name, changed))
+        self._changed = None if changed is None else frozenset(map(_normalize_key, changed))
         self.parts = _parts(only, self._root.key)
         if self._policy.leads is not Direction.DOWN and self.parts == [self._root.key]:
             self.lost = await unreadable_below(self._client, f"{self._root.key}/")
         found: list[Step] = []
-        outside = Outside(self._root, self._how)  # one for all, since it lists the folders above each key
+        ignored = Outside(self._root, self._how)  # shared by all parts, since it caches the directories above each key
         for key in self.parts:
-            found += await self._steps_below(key, outside)
+            found += await self._steps_below(key, ignored)
         return found
 
-    async def _steps_below(self, key: str, outside: Outside) -> list[Step]:
-        sent = await asyncio.to_thread(self._agreement.sent, key)
-        rows = self._agreement.below(key)
+    async def _steps_below(self, key: str, ignored: Outside) -> list[Step]:
+        sent = await asyncio.to_thread(self._sync_base.sent, key)
+        rows = self._sync_base.below(key)
         known: dict[str, SyncBaseEntry] = {}
         same, conflicts = 0, list[str]()
-        agreed_only, reads_all = self._policy.agreed_only, self._policy.reads is Reads.ALL
+        shared_only, reads_all = self._policy.agreed_only, self._policy.reads is Reads.ALL
         without_ctime = await asyncio.to_thread(devices_without_ctime, Path(self._root.path))
 
-        def proven(pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
-            """`row` without a ctime that proves nothing, and with what may have been stored since."""
+        def trusted_entry(pair: Pair, row: SyncBaseEntry | None) -> SyncBaseEntry | None:
+            """Return the sync base entry `row`, corrected so that it can be trusted for this pair.
+
+            An upload whose response was lost is taken into account. A version number that was reused is cleared, and so
+            is a ctime that the file system does not really store.
+            """
             if pair.key in sent:
                 before, row = row, sent[pair.key].if_stored(row, pair.entry)
                 if row is not None and row is not before:
@@ -228,8 +240,8 @@ class Planner:
                 row = row.unknown()
             if row is None or pair.found is None or pair.found.facts.st_dev not in without_ctime:
                 return row
-            named = self._changed is None or (bool(self._changed) and _any_name(pair.found.key) in self._changed)
-            # What is deleted or replaced is always read first.
+            named = self._changed is None or (bool(self._changed) and _normalize_key(pair.found.key) in self._changed)
+            # A file that may be deleted or replaced is always read first.
             is_still = pair.entry is not None and row.is_still(pair.found, pair.entry)
             return row.without_ctime() if named or not is_still else row
 
@@ -242,10 +254,10 @@ class Planner:
             self.survivors.add(pair)
             if found is not None and CONFLICT_MARK in name:
                 conflicts.append(found.path)
-            row = proven(pair, rows.at(name))
+            row = trusted_entry(pair, rows.at(name))
             if found is not None and entry is not None and name not in self.lost:
-                is_noted = row is not None and (row.shared or not agreed_only) and row.is_still(found, entry)
-                if is_noted and not reads_all:
+                is_recorded = row is not None and (row.shared or not shared_only) and row.is_still(found, entry)
+                if is_recorded and not reads_all:
                     same += 1
                     return None
                 is_same = self._compare(pair, row)
@@ -256,22 +268,22 @@ class Planner:
                 return None
             if row is not None:
                 known[name] = row
-            return _small(pair)
+            return _compact(pair)
 
-        pairs = [pair async for batch in self._pairs(key, outside, differing) for pair in batch]
+        pairs = [pair async for batch in self._pairs(key, ignored, differing) for pair in batch]
         gone: dict[str, SyncBaseEntry] = {}
         for name, row in (await asyncio.to_thread(rows.finish)).items():
-            if not outside.has(name):
+            if not ignored.has(name):
                 gone[name] = row
-            elif not row.was_excluded and outside.excludes(name):
+            elif not row.was_excluded and ignored.excludes(name):
                 self.excluded[name] = row._replace(shared=False, ctime_ns=EXCLUDED_NS)
         others = chain(gone, self.survivors.stored_folders())
-        pairs, unknown = await rejoin(pairs, self._root, outside.unknown, others)
+        pairs, unknown = await rejoin(pairs, self._root, ignored.unknown, others)
         self.forgotten += [name for name in gone.keys() - {pair.key for pair in pairs} if not is_in(name, unknown)]
         known |= gone
-        steps = [Step(pair, Act.NONE, proven(pair, known.get(pair.key))) for pair in pairs]
-        self._note_respelled(steps)
-        steps = await self._decided(steps)
+        steps = [Step(pair, Act.NONE, trusted_entry(pair, known.get(pair.key))) for pair in pairs]
+        self._record_remapped_names(steps)
+        steps = await self._assign_actions(steps)
         same += sum(step.act in _SAME and not step.is_folder for step in steps)
         self.compared = self.compared._replace(
             same=self.compared.same + same, conflicts=(*self.compared.conflicts, *conflicts)
@@ -282,56 +294,60 @@ class Planner:
         _, found, entry = pair
         return Same.NO if found is None or entry is None else compare(found, entry, row, self._policy.reads)
 
-    async def _decided(self, steps: Sequence[Step]) -> list[Step]:
-        """The steps with their acts, without those of files that cannot be read."""
+    async def _assign_actions(self, steps: Sequence[Step]) -> list[Step]:
+        """Fill in the action of each step, reading files where necessary. Drop the steps of unreadable files."""
         likely = [self._compare(step.pair, step.agreed) for step in steps]
-        read = await self._read([step for step, same in zip(steps, likely, strict=True) if same is Same.LIKELY])
+        read = await self._compare_contents(
+            [step for step, same in zip(steps, likely, strict=True) if same is Same.LIKELY]
+        )
         decided = []
         for step, same in zip(steps, likely, strict=True):
             sure = read.get(step.pair.key) if same is Same.LIKELY else same
             if sure is not None:
-                act = decide(step.pair, self._policy, step.agreed, sure)
-                decided.append(step._replace(act=Act.STORE if act in _SAME and step.pair.key in self.lost else act))
+                action = decide(step.pair, self._policy, step.agreed, sure)
+                decided.append(
+                    step._replace(act=Act.STORE if action in _SAME and step.pair.key in self.lost else action)
+                )
         return decided
 
-    def _note_respelled(self, steps: Sequence[Step]) -> None:
-        """Remember the names on disk that the store has in another form."""
+    def _record_remapped_names(self, steps: Sequence[Step]) -> None:
+        """Record the local names that are spelled differently in the cluster, for `key_on_disk`."""
         folders = set()
         for pair, _, _ in steps:
             if pair.found is not None and pair.found.key != pair.key:
                 if pair.entry is not None:
-                    self.survivors.add(pair)  # it is on both sides, too
+                    self.survivors.add(pair)  # it exists on both sides after all
                 stored, on_disk = pair.key, pair.found.key
                 while stored != on_disk:
-                    self._on_disk[stored] = on_disk
+                    self._local_keys[stored] = on_disk
                     stored, on_disk = stored.rpartition("/")[0], on_disk.rpartition("/")[0]
                 folders.add(stored)
-        for pair, _, _ in steps if self._on_disk else ():
-            if pair.found is not None and self.key_on_disk(pair.key) != pair.found.key:  # both forms are on this disk
-                self._on_disk[pair.key] = pair.found.key
+        for pair, _, _ in steps if self._local_keys else ():
+            if pair.found is not None and self.key_on_disk(pair.key) != pair.found.key:  # the disk has both forms
+                self._local_keys[pair.key] = pair.found.key
         self.compared = self.compared._replace(respelled=self.compared.respelled | folders)
 
     def key_on_disk(self, key: str) -> str:
-        """The key that a file or folder would get by its name on disk."""
-        for above in (key, *folders_above(key)) if self._on_disk else ():
-            if above in self._on_disk:
-                return self._on_disk[above] + key[len(above) :]
+        """Return the stored key `key` with its parts spelled as the names on disk, where the two differ."""
+        for above in (key, *folders_above(key)) if self._local_keys else ():
+            if above in self._local_keys:
+                return self._local_keys[above] + key[len(above) :]
         return key
 
     async def _pairs(
-        self, key: str, outside: Outside, judge: Callable[[Pair], Pair | None]
+        self, key: str, ignored: Outside, classify: Callable[[Pair], Pair | None]
     ) -> AsyncIterator[list[Pair]]:
         root, rules = self._root, None
         if key != root.key:
-            inside = await asyncio.to_thread(_part_of, key, outside)
+            inside = await asyncio.to_thread(_part_of, key, ignored)
             if inside is None:
                 return
             root, rules = inside
         links = self._policy.links
-        scan = TreeDiff(self._client, root, judge, self._how, links, rules=rules, confirming=self._confirming)
+        scan = TreeDiff(self._client, root, classify, self._how, links, rules=rules, confirming=self._page_retry)
         async for batch in scan:
             yield batch
-        outside.unknown.update(problem.key for problem in scan.problems)
+        ignored.unknown.update(problem.key for problem in scan.problems)
         for problem in scan.problems:
             self._failed(problem)
         self.compared = self.compared._replace(
@@ -340,9 +356,12 @@ class Planner:
             excluded=self.compared.excluded + scan.excluded,
         )
 
-    async def _read(self, steps: Sequence[Step]) -> dict[str, Same]:
-        """Whether these files have the stored contents. Those that cannot be read are reported, and missing here."""
-        same = {} if self._policy.reads is Reads.ALL else await asyncio.to_thread(self._known_by_store, steps)
+    async def _compare_contents(self, steps: Sequence[Step]) -> dict[str, Same]:
+        """Hash the local files of these steps and return, by key, whether each matches its stored version.
+
+        Files that cannot be read are reported as failed and left out of the result.
+        """
+        same = {} if self._policy.reads is Reads.ALL else await asyncio.to_thread(self._known_from_stat_cache, steps)
         hashes = await self._hashes([step.pair.key for step in steps if step.pair.key not in same])
 
         async def read(group: Sequence[Step]) -> None:
@@ -362,8 +381,12 @@ class Planner:
         return same
 
     async def _hashes(self, keys: Sequence[str]) -> dict[tuple[str, int], str]:
-        """The hashes of these keys' versions, from a listing if there are many. Listings without hashes are faster."""
-        if len(keys) < _LISTED_MIN:
+        """Fetch the content hashes of many keys with one listing, and return them by key and version.
+
+        The main listing omits hashes because that is faster. Returns an empty dict if there are too few keys to justify
+        a second listing.
+        """
+        if len(keys) < _HASH_LISTING_MIN:
             return {}
         first, last, wanted = min(keys), max(keys), set(keys)
         found: dict[tuple[str, int], str] = {}
@@ -376,18 +399,21 @@ class Planner:
             after = page.after
         return found
 
-    def _known_by_store(self, steps: Sequence[Step]) -> dict[str, Same]:
-        """Files that `sync` does not know yet, but `store -r`. Blocks."""
+    def _known_from_stat_cache(self, steps: Sequence[Step]) -> dict[str, Same]:
+        """Find files that are not in the sync base, but that the stat cache of `store -r` proves unchanged.
+
+        Does blocking I/O.
+        """
         return {
             key: Same.SURE
-            for (key, found, entry), _, agreed in steps
-            if agreed is None and found is not None and entry is not None
-            if compare(found, entry, self._seen.known(key, found.path, found.facts)) is Same.SURE
+            for (key, found, entry), _, base in steps
+            if base is None and found is not None and entry is not None
+            if compare(found, entry, self._stat_cache.known(key, found.path, found.facts)) is Same.SURE
         }
 
 
-def _any_name(key: str) -> str:
-    """The same for all names that a disk may take for the file of `key`."""
+def _normalize_key(key: str) -> str:
+    """Normalize the case and Unicode form of `key`, so that names that a disk may treat as equal compare equal."""
     return one_spelling(key).casefold()
 
 
@@ -395,16 +421,19 @@ def _is_small(step: Step) -> bool:
     return step.pair.found is not None and step.pair.found.facts.st_size <= INLINE_BYTES_MAX
 
 
-def _small(pair: Pair) -> Pair:
-    """The pair in less memory: a new folder has one for each file."""
+def _compact(pair: Pair) -> Pair:
+    """Return the pair with a compact form of its `stat` result, since a first sync keeps every pair in memory."""
     if pair.found is None:
         return pair
-    facts = cast("os.stat_result", Facts.of(pair.found.facts))  # it has the attributes that `sync` reads
-    return pair._replace(found=pair.found._replace(facts=facts))
+    file_stat = cast("os.stat_result", Facts.of(pair.found.facts))  # has the attributes that `sync` reads
+    return pair._replace(found=pair.found._replace(facts=file_stat))
 
 
 def _parts(keys: Collection[str], root: str) -> list[str]:
-    """The keys to compare: `root`, or `keys` without those below others, with the entries of all folders above them."""
+    """Return the keys to compare: `[root]` if `keys` is empty or contains it, otherwise the topmost of `keys`.
+
+    In the second case, the folder entries of all their parents are included too.
+    """
     if not keys or root in keys:
         return [root]
     found: list[str] = []
@@ -415,12 +444,15 @@ def _parts(keys: Collection[str], root: str) -> list[str]:
     return sorted({*found, *map(folder_key, folders)})
 
 
-def _part_of(key: str, outside: Outside) -> tuple[Root, Rules] | None:
-    """A part of the folder, and what is excluded there. None: all of it. Blocks."""
+def _part_of(key: str, ignored: Outside) -> tuple[Root, Rules] | None:
+    """Return the path and exclude rules for comparing only `key`, a file or subdirectory of the synced folder.
+
+    Returns None if `key` is excluded or unreadable. Does blocking I/O.
+    """
     above, _, part = key.rpartition("/")
-    folder, rules = outside.folder(above)
+    folder, rules = ignored.folder(above)
     path = folder if is_folder_key(key) else os.path.join(folder, file_name(part))
     is_file = is_folder_key(key) or (os.path.lexists(path) and (os.path.islink(path) or not os.path.isdir(path)))
-    if rules is None or (outside.has(key) if is_file else outside.folder(key)[1] is None):
+    if rules is None or (ignored.has(key) if is_file else ignored.folder(key)[1] is None):
         return None
     return Root(path, key, folder=True), rules

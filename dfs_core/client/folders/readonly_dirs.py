@@ -1,4 +1,4 @@
-"""Changing files in folders that their owner has made read-only, as Go's module cache does."""
+"""Make read-only directories writable for the duration of a sync. Go's module cache is an example of such a tree."""
 
 from __future__ import annotations
 
@@ -12,27 +12,30 @@ from dfs_core.client.tree import is_folder
 
 
 class Unlocked:
-    """Read-only folders that the user may write to for a while. Methods block."""
+    """Tracks the read-only directories that were made writable, to restore them later. Methods do blocking I/O."""
 
     def __init__(self) -> None:
         self._modes: dict[Path, int] = {}
 
     @staticmethod
     def needed(folders: Iterable[Path]) -> list[Path]:
-        """The existing folders among `folders` in which the user may change nothing."""
+        """Return the existing directories among `folders` that the user has no permission to modify."""
         return [path for path in folders if is_folder(path) and not os.access(path, os.W_OK | os.X_OK)]
 
     def unlock(self, folders: Mapping[Path, bool]) -> None:
-        """Permit changes, for a while if the value is true. What is not possible is reported when a file is changed."""
-        for path, for_a_while in folders.items():
+        """Give the owner full access to each directory. `restore` undoes this for those whose value is true.
+
+        Errors are ignored here; they are reported later, when a file in the directory cannot be changed.
+        """
+        for path, temporary in folders.items():
             with contextlib.suppress(OSError):
                 mode = stat.S_IMODE(path.stat().st_mode)
                 path.chmod(mode | stat.S_IRWXU)
-                if for_a_while:
+                if temporary:
                     self._modes[path] = mode
 
     def lock(self) -> None:
-        """Give the folders their permissions back, except those that got others meanwhile."""
+        """Restore the original permissions, except on directories whose permissions have been changed since."""
         for path, mode in self._modes.items():
             with contextlib.suppress(OSError):
                 if stat.S_IMODE(path.stat().st_mode) == mode | stat.S_IRWXU:

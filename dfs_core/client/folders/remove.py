@@ -1,4 +1,8 @@
-"""Removing what the other side has removed: files that are in the history, and versions that were compared."""
+"""Propagate deletions during a sync without losing content.
+
+A local file is deleted only if its content is in the history of its key. A two-way sync removes a key only if its
+current version is still the one that was compared.
+"""
 
 from __future__ import annotations
 
@@ -23,29 +27,31 @@ from dfs_core.errors import DfsError, FileUnusable, NotFound, Refused, VersionCh
 from dfs_core.limits import DECISIONS_IN_FLIGHT
 from dfs_core.model.ids import UPLOADS
 
-_REMOVED_AT_ONCE = 512
+_REMOVE_BATCH_SIZE = 512
 _TOO_OLD = ("level", "version")
 _NOT_CURRENT = ("changed", "moved", "source")
 
 
 class Remover:
-    """Removes versions by tombstones, as `Client.remove`."""
+    """Removes a key with a tombstone, like `Client.remove`, but only if a given version is still the current one."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._marks = True  # unless a member runs an older dfs, or was not heard yet
+        self._can_mark_removed = (
+            True  # False once the node refuses: a member runs an older dfs, or has not been reached yet
+        )
 
     async def remove(self, key: str, version: int) -> None:
-        """VersionChanged: `version` is not the current one."""
-        if self._marks:
+        """Remove `key`. Raises VersionChanged if `version` is no longer its current version."""
+        if self._can_mark_removed:
             try:
                 await self._client.mark_removed(key, version)
                 return
             except Refused as error:
                 if error.reason not in _TOO_OLD:
                     raise
-                self._marks = False
-        # Older nodes remove a certain version only together with moving it, so it goes to a hidden key.
+                self._can_mark_removed = False
+        # Older nodes have a conditional move but no conditional remove, so move the version to a hidden key first.
         hidden = f"{UPLOADS}sync~{secrets.token_hex(16)}/removed"
         try:
             await self._client.move(key, hidden, version)
@@ -53,14 +59,15 @@ class Remover:
             if isinstance(error, Refused) and error.reason not in _NOT_CURRENT:
                 raise
             raise VersionChanged(f"version {version} of {key!r} is no longer the current one") from error
-        with contextlib.suppress(DfsError):  # what is left is purged after a week
+        with contextlib.suppress(DfsError):  # a leftover hidden key is purged after a week
             await self._client.remove(hidden, purge=True)
 
 
 async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Delete files that are in the history, and folders that are empty then.
+    """Carry out the DELETE steps: delete local files whose content is in the history, then the emptied directories.
 
-    In both directions, a file that turns out to be changed here is stored instead.
+    In a two-way sync, a file that turns out to have local changes is uploaded instead. Returns `steps` with those
+    uploads added.
     """
     changed: list[Step] = []
     deleted = [step for step in steps if step.act is Act.DELETE]
@@ -69,14 +76,14 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
         found = step.pair.found
         assert found is not None
         with run.of_one(found.path):
-            pair, facts = await asyncio.to_thread(as_now, step.pair)
+            pair, file_stat = await asyncio.to_thread(as_now, step.pair)
             if not await is_in_history(run, pair, step.agreed):
                 if run.both and not is_surely(pair, step.agreed):
                     changed.append(Step(pair, Act.STORE))
                     return
-                text = "was not deleted: its content is not in the store. Store it, or delete it yourself"
+                text = "was not deleted: its content is not in the cluster. Store it, or delete it yourself"
                 raise FileUnusable(found.path, text)
-            if run.dry_run or await asyncio.to_thread(_unlink, Path(found.path), facts):
+            if run.dry_run or await asyncio.to_thread(_unlink, Path(found.path), file_stat):
                 run.forgotten.append(step.pair.key)
                 run.done("delete", step.pair.key, found.path, found.facts.st_size)
             else:
@@ -90,7 +97,9 @@ async def delete_files(run: SyncRun, steps: list[Step]) -> list[Step]:
 
 
 async def remove_empty(run: SyncRun) -> None:
-    """Remove the folders of files that are gone, as far as they are empty and not stored as empty folders."""
+    """Remove the local directories that deletions and renames left empty, unless they have a folder entry in the
+    cluster.
+    """
     if run.gone and not run.dry_run:
         await asyncio.to_thread(_remove_folders, run)
 
@@ -100,25 +109,27 @@ def _remove_folders(run: SyncRun) -> None:
         folder, key = Path(found.path), found.key.rpartition("/")[0]
         if not is_folder_key(found.key):
             folder = folder.parent
-        while key != run.root.key and _is_gone(run, key):
+        while key != run.root.key and _has_no_entry(run, key):
             try:
                 folder.rmdir()
-            except OSError:  # mostly because it is not empty
+            except OSError:  # usually because the directory is not empty
                 break
             folder, key = folder.parent, key.rpartition("/")[0]
 
 
-def _is_gone(run: SyncRun, folder: str) -> bool:
-    """Whether this comparison has seen that the store has no entry for a folder."""
+def _has_no_entry(run: SyncRun, folder: str) -> bool:
+    """Return whether this sync pass compared the key prefix `folder` and found no folder entry for it in the
+    cluster.
+    """
     entry = folder_key(folder)
-    seen = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.parts)
-    return seen and entry not in run.planner.stored_folders
+    was_compared = any(entry == part or entry.startswith(f"{part}/") for part in run.planner.parts)
+    return was_compared and entry not in run.planner.stored_folders
 
 
 async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
     entries = [step.pair.entry for step in steps if step.pair.entry is not None]
-    for start in range(0, len(entries), _REMOVED_AT_ONCE):
-        part, problems = await asyncio.to_thread(still_gone, run, entries[start : start + _REMOVED_AT_ONCE])
+    for start in range(0, len(entries), _REMOVE_BATCH_SIZE):
+        part, problems = await asyncio.to_thread(still_gone, run, entries[start : start + _REMOVE_BATCH_SIZE])
         for problem in problems:
             run.failed(problem)
         if part and not run.dry_run:
@@ -133,10 +144,12 @@ async def remove_keys(run: SyncRun, steps: Sequence[Step]) -> None:
 
 
 def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry], list[Problem]]:
-    """Those without a file, and the folders where this cannot be known. Somebody may have created a file since the
-    comparison, or mounted its disk. Blocks.
+    """Check again that these keys have no local file before they are removed. Does blocking I/O.
+
+    A file may have been created, or its disk mounted, since the comparison. Returns the entries that still have no
+    file, and a Problem for each directory that could not be listed.
     """
-    files: dict[str, set[str]] = {}  # by their folder; the file system may not distinguish upper and lower case
+    files: dict[str, set[str]] = {}  # names by directory; listed because the file system may be case-insensitive
     unknown: dict[str, Problem] = {}
     for folder in {entry.key.rpartition("/")[0] for entry in entries}:
         files[folder] = set()
@@ -151,7 +164,7 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
         except OSError as error:
             if error.errno not in NO_SUCH_NAME:
                 unknown[folder] = Problem(str(path), FileUnusable(str(path), error.strerror or str(error)), folder)
-    run.check_folder()  # last, since a folder that is moved meanwhile looks empty, too
+    run.check_folder()  # checked last, since a directory that was moved in the meantime also looks empty
     known = [entry for entry in entries if entry.key.rpartition("/")[0] not in unknown]
     gone = [entry for entry in known if entry.key.rpartition("/")[2] not in files[entry.key.rpartition("/")[0]]]
     run.is_late |= len(gone) < len(known)
@@ -159,7 +172,7 @@ def still_gone(run: SyncRun, entries: Sequence[KeyEntry]) -> tuple[list[KeyEntry
 
 
 async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[KeyEntry]:
-    """Remove these versions, and none that somebody has stored since the comparison. Returns the removed ones."""
+    """Remove each key unless a newer version was stored since the comparison. Return the entries that were removed."""
     removed: list[KeyEntry] = []
     remover = Remover(run.client)
 
@@ -175,7 +188,10 @@ async def _remove_compared(run: SyncRun, entries: Sequence[KeyEntry]) -> list[Ke
 
 
 def _unlink(path: Path, before: os.stat_result) -> bool:
-    """Delete a file, unless somebody has changed it since `before`. Blocks."""
+    """Delete a file unless it has changed since the `stat` result `before`. Return whether it was deleted.
+
+    Does blocking I/O.
+    """
     if not is_untouched(path, before):
         return False
     taken = path.with_name(own_partial_name(path.name))
@@ -183,6 +199,6 @@ def _unlink(path: Path, before: os.stat_result) -> bool:
     if looks_untouched(taken, before):
         taken.unlink()
         return True
-    while not put_new(taken, path):  # somebody has saved it at this moment, and again since
+    while not put_new(taken, path):  # it was saved just before the rename; if saved again since, keep both
         path = path.with_name(conflict_name(path.name))
     return False

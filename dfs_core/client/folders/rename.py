@@ -1,8 +1,8 @@
-"""Renamed files: neither side gets a content again that it has under another name.
+"""Detect renamed files during a sync, so that content which a side already has is not transferred again.
 
-On disks that do not distinguish upper and lower case, a file may itself be in the way of its new name, and some systems
-ignore a direct renaming. So it gets the name that `retrieve -r` would give it in between: interrupted there, the next
-run still knows it.
+On a case-insensitive disk, a rename that changes only the case finds its new name taken by the file itself, and some
+systems ignore such a rename. The file therefore gets an intermediate name first: the substitute name that `retrieve -r`
+would give it. If the sync is interrupted at that point, the next run still recognises the file.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ from dfs_core.limits import DECISIONS_IN_FLIGHT, FILES_IN_FLIGHT
 
 
 async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Let the store copy or rename what it has under another key, instead of sending it again."""
+    """Replace uploads by server-side renames or copies where the cluster has the content under another key.
+
+    Returns the steps that remain to be done.
+    """
     stored: defaultdict[int, list[Step]] = defaultdict(list)
     for step in steps:
         if step.pair.found is None and step.size and step.pair.key not in run.planner.lost:
@@ -41,15 +44,15 @@ async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
         assert found is not None
         keys: set[str] = set()
         try:
-            near = await _with_content(run, found, stored[found.facts.st_size], reading)
-            entry = near.pair.entry if near is not None else None
-            if near is None or entry is None:
+            candidate = await _find_same_content(run, found, stored[found.facts.st_size], reading)
+            entry = candidate.pair.entry if candidate is not None else None
+            if candidate is None or entry is None:
                 return
-            moves = near.act is Act.REMOVE and entry.key not in done
+            moves = candidate.act is Act.REMOVE and entry.key not in done
             keys = {step.pair.key, entry.key} if moves else {step.pair.key}
             done.update(keys)
             await _copy_key(run, step.pair.key, found, entry, moves=moves)
-        except OF_ONE_FILE:  # it is stored instead
+        except OF_ONE_FILE:  # fall back to an upload
             done.difference_update(keys)
 
     def is_new(step: Step) -> bool:
@@ -60,8 +63,10 @@ async def rename_keys(run: SyncRun, steps: list[Step]) -> list[Step]:
     return [step for step in steps if step.pair.key not in done]
 
 
-async def _with_content(run: SyncRun, found: Found, stored: Iterable[Step], reading: asyncio.Semaphore) -> Step | None:
-    """The step of a key that has the content of this file."""
+async def _find_same_content(
+    run: SyncRun, found: Found, stored: Iterable[Step], reading: asyncio.Semaphore
+) -> Step | None:
+    """Return the step among `stored` whose stored version has the same content as the local file `found`, or None."""
     content = ""
     for step in stored:
         entry = step.pair.entry
@@ -74,8 +79,8 @@ async def _with_content(run: SyncRun, found: Found, stored: Iterable[Step], read
 
 
 async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, moves: bool) -> None:
-    act = "rename" if moves else "store"
-    expects = 0 if run.both else -1  # another machine may have given this name to another file meanwhile
+    action = "rename" if moves else "store"
+    expects = 0 if run.both else -1  # another machine may have created this key in the meantime
     if not run.dry_run:
         if moves:
             outcome = await run.client.move(entry.key, key, entry.version, expects=expects)
@@ -83,54 +88,64 @@ async def _copy_key(run: SyncRun, key: str, found: Found, entry: KeyEntry, *, mo
         else:
             outcome = await run.client.copy(entry.key, key, entry.version, expects=expects)
         run.agree(key, outcome.version, found)
-    run.done(act, key, found.path, found.facts.st_size, entry.key if moves else "")
+    run.done(action, key, found.path, found.facts.st_size, entry.key if moves else "")
 
 
 async def find_on_disk(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Find files whose content is on this disk under another name, instead of retrieving them."""
-    there: defaultdict[int, list[Step]] = defaultdict(list)
+    """Find downloads whose content already exists in a local file, so that the file is renamed or copied instead.
+
+    The matches are recorded in `run.local_files`. Returns `steps` without the deletions of the files that will be
+    renamed.
+    """
+    local_by_size: defaultdict[int, list[Step]] = defaultdict(list)
     for step in steps:
         if step.pair.entry is None and not step.is_folder and step.size:
-            there[step.size].append(step)
+            local_by_size[step.size].append(step)
     same: dict[str, SameContent] = {}
     moved: set[str] = set()
 
     async def find(step: Step) -> None:
         entry = step.pair.entry
         assert entry is not None
-        for near in there[entry.size]:
-            found = near.pair.found
-            if found is None or near.pair.key in moved or not looks_same(found, entry):
+        for candidate in local_by_size[entry.size]:
+            found = candidate.pair.found
+            if found is None or candidate.pair.key in moved or not looks_same(found, entry):
                 continue
-            if is_below(near.pair.key, entry.key) or is_below(entry.key, near.pair.key):  # it is in the way
+            if is_below(candidate.pair.key, entry.key) or is_below(
+                entry.key, candidate.pair.key
+            ):  # one blocks the other's path
                 continue
             with contextlib.suppress(*OF_ONE_FILE, OSError):
-                facts = await asyncio.to_thread(os.lstat, found.path)
+                file_stat = await asyncio.to_thread(os.lstat, found.path)
                 content = await content_of(found)
                 if content != await content_in_store(run.client, entry):
                     continue
-                moves = near.act is Act.DELETE and stat.S_ISREG(facts.st_mode) and near.pair.key not in moved
+                moves = (
+                    candidate.act is Act.DELETE and stat.S_ISREG(file_stat.st_mode) and candidate.pair.key not in moved
+                )
                 if moves:
-                    moved.add(near.pair.key)
+                    moved.add(candidate.pair.key)
                     run.gone.append(found)
-                same[entry.key] = SameContent(Path(found.path), content, facts, moves)
+                same[entry.key] = SameContent(Path(found.path), content, file_stat, moves)
                 return
 
     def is_new(step: Step) -> bool:
-        return step.act is Act.RETRIEVE and step.pair.found is None and not step.is_folder and step.size in there
+        return (
+            step.act is Act.RETRIEVE and step.pair.found is None and not step.is_folder and step.size in local_by_size
+        )
 
     await in_flight(each(filter(is_new, steps)), find)
     if not run.dry_run:
         await asyncio.to_thread(_change_case, run, same)
-    beside = [step.pair.key for step in steps if step.act is Act.RETRIEVE]
-    run.on_disk = run.on_disk._replace(same=same, beside=beside)
+    downloaded_keys = [step.pair.key for step in steps if step.act is Act.RETRIEVE]
+    run.on_disk = run.on_disk._replace(same=same, beside=downloaded_keys)
     return [step for step in steps if step.pair.key not in moved]
 
 
 def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:
-    """Rename files at once if only upper and lower case change, and this disk ignores that. Blocks.
+    """Rename, before the downloads start, the files whose names change only in case on a case-insensitive disk.
 
-    Retrieving them then finds their contents there.
+    The download step then finds the right content in place and skips them. Does blocking I/O.
     """
 
     def is_stored(folder: Path) -> bool:
@@ -149,10 +164,11 @@ def _change_case(run: SyncRun, same: dict[str, SameContent]) -> None:
 def change_case(
     folder: Path, old: Path, new: Path, is_needed: Callable[[Path], bool], listed: dict[Path, set[str]]
 ) -> bool:
-    """Rename a file in `folder`, together with the folders above it. Blocks. OSError.
+    """Change the case of a path below `folder` from `old` to `new`, including its parent directories.
 
-    `is_needed`: whether a folder must keep its old name. `listed`: the names in folders that earlier calls have listed,
-    at first empty. False: nothing was renamed, since this disk distinguishes the two names, or one is needed.
+    `is_needed` returns whether a directory must keep its old name. `listed` caches directory listings across calls;
+    pass an empty dict at first. Returns False if the file was not renamed, because the disk distinguishes the two names
+    or a directory must keep its name. Raises OSError if a rename fails. Does blocking I/O.
     """
     if str(old).casefold() != str(new).casefold() or not os.path.lexists(new):
         return False
@@ -168,7 +184,7 @@ def change_case(
                 listed[at] = {one.name for one in at.iterdir()}
             if after not in listed[at]:
                 is_same = os.path.samestat((at / before).lstat(), (at / after).lstat())
-                if not is_same or os.path.lexists(between):  # another file may just have got the name
+                if not is_same or os.path.lexists(between):  # another file may just have taken the name
                     return False
                 (at / before).rename(between)
                 between.rename(at / after)

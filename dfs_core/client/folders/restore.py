@@ -1,4 +1,4 @@
-"""Restoring many removed files."""
+"""Restore many removed files concurrently (`dfs-core restore -r`)."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from dfs_core.limits import DECISIONS_IN_FLIGHT
 
 
 class RestoreWatcher(Protocol):
-    """Called in the event loop with the results of `restore_all`; must not block."""
+    """Callbacks that receive the results of `restore_all`. They run in the event loop and must not block."""
 
     def restored(self, outcome: FileStored) -> None: ...
     def failed(self, problem: Problem) -> None: ...
 
 
 async def removed_below(client: Client, prefix: str) -> AsyncIterator[KeyEntry]:
-    """The tombstones of all removed keys below the key folder `prefix` that are still stored."""
+    """Yield the tombstone of each removed key below the folder `prefix` whose history the cluster still keeps."""
     async for page in pages(client, f"{prefix}/", removed=True):
         for entry in page.entries:
             if entry.removed:  # older nodes ignore `removed` and list the current keys
@@ -30,12 +30,12 @@ async def removed_below(client: Client, prefix: str) -> AsyncIterator[KeyEntry]:
 async def restore_all(
     tombstones: AsyncIterator[KeyEntry], watcher: RestoreWatcher, restore: Callable[[str], Awaitable[FileStored]]
 ) -> None:
-    """Undo these removals, several at once, with `restore`. When this returns, each was reported to `watcher`."""
+    """Call `restore` for the key of each tombstone, several at a time, and report each result to `watcher`."""
 
-    async def bring_back(entry: KeyEntry) -> None:
+    async def restore_one(entry: KeyEntry) -> None:
         try:
             watcher.restored(await restore(entry.key))
         except OF_ONE_FILE as error:
             watcher.failed(Problem(entry.key, error))
 
-    await in_flight(tombstones, bring_back, DECISIONS_IN_FLIGHT)
+    await in_flight(tombstones, restore_one, DECISIONS_IN_FLIGHT)

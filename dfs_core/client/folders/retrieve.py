@@ -1,7 +1,8 @@
-"""Retrieving everything below a key folder into a folder on disk.
+"""Download all keys below a key prefix into a local directory.
 
-Files are retrieved first, several at once. Then follow files whose target is a link now (which may stay if it leads to
-the right content), empty folders, stored links, and finally the permissions of folders that the user may not write to.
+Regular files are downloaded first, several at a time. Then come, in this order: files whose destination is currently a
+symlink (which may stay if it points to the right content), empty directories, files that have the same name as a
+directory, stored symlinks, and finally the permissions of directories that the user may not write to.
 """
 
 from __future__ import annotations
@@ -59,37 +60,45 @@ if TYPE_CHECKING:
     from datetime import datetime
 
 
-def _while_filled(permissions: int) -> int:
-    """The permissions of a folder while files are retrieved: the owner may write, and set-group-id is not inherited."""
+def _temporary_permissions(permissions: int) -> int:
+    """Return the temporary permissions of a directory during a download: full access for the owner, and no setgid bit.
+
+    The setgid bit is cleared so that new subdirectories do not inherit it.
+    """
     return permissions & ~stat.S_ISGID | stat.S_IRWXU
 
 
 class Folders:
-    """Creates folders below `root`, which is created but never changed. All methods block: call them in a thread.
+    """Creates the directories of a download below `root`. All methods do blocking I/O: call them in a thread.
 
-    A new folder never has more permissions for others than stored. `finish` sets the final ones. With `replace`, files
-    in the way are deleted, and existing folders get the stored permissions; otherwise they keep their own.
+    `root` is created if necessary, but an existing `root` is never changed. A new directory never grants other users
+    more than its stored permissions; `finish` sets the final permissions. With `replace`, files in the way are deleted
+    and existing directories get the stored permissions; otherwise they keep their own.
     """
 
     def __init__(
         self, root: Path, modes: Mapping[Path, int], names: PossibleNames, *, replace: bool, set_modes: bool = False
     ) -> None:
-        """`modes`: the modes of folders with an entry of their own. `set_modes`: also those of existing folders."""
+        """`modes` has the stored mode of each directory that has a folder entry in the cluster.
+
+        With `set_modes`, existing directories get their stored mode too.
+        """
         self._root, self._modes, self._names, self._replace = root, modes, names, replace
         self._set_modes = replace or set_modes
-        self._ready: dict[Path, Path] = {}  # the real path of each
+        self._ready: dict[Path, Path] = {}  # requested path -> actual path of each directory made so far
         self._unfinished: dict[Path, int] = {}
         self._lock = threading.Lock()
 
     def make(self, folder: Path) -> Path:
-        """Create the folder and its parents, and return its real path, since the file system may not support its name.
+        """Create a directory and its parents. Return its actual path, which differs if the file system rejects a name.
 
-        FileThere: a file has the name. FileUnusable: it cannot be created. InvalidInput: a link has the name.
+        Raises FileThere if a file has the name, InvalidInput if a symlink has it, and FileUnusable if the directory
+        cannot be created.
         """
         with self._lock:
             missing: list[Path] = []
             above = folder
-            while above not in self._ready:  # not recursive, since folders may be nested deeply
+            while above not in self._ready:  # not recursive, since directories may be nested deeply
                 missing.append(above)
                 if above == self._root:
                     break
@@ -107,48 +116,53 @@ class Folders:
                 self._ready[one] = path
             return self._ready[folder]
 
-    def _make(self, path: Path, wanted: int | None) -> None:
-        permissions = stat.S_IMODE(FOLDER_MODE if wanted is None else wanted)
+    def _make(self, path: Path, stored_mode: int | None) -> None:
+        permissions = stat.S_IMODE(FOLDER_MODE if stored_mode is None else stored_mode)
         if path != self._root and path.is_symlink():
-            raise InvalidInput(f"{path} is a link, and nothing is written through links; move it away")
+            raise InvalidInput(f"{path} is a symlink, and dfs does not write through symlinks; move it away")
         try:
-            path.mkdir(_while_filled(permissions))
+            path.mkdir(_temporary_permissions(permissions))
         except FileExistsError:
             if path.is_dir():
-                if wanted is None or path == self._root or not self._may_change(path, permissions):
+                if stored_mode is None or path == self._root or not self._may_change(path, permissions):
                     return
             elif self._replace and path != self._root and path.is_file():
                 path.unlink()
-                path.mkdir(_while_filled(permissions))
+                path.mkdir(_temporary_permissions(permissions))
             else:
-                raise FileThere(str(path), "a folder needs this name") from None
-        if wanted is None:  # no stored permissions: the user's umask applies
+                raise FileThere(str(path), "a directory needs this name") from None
+        if stored_mode is None:  # no stored permissions: the user's umask applies
             return
         with where_supported():
-            path.chmod(_while_filled(permissions))
-        if permissions != _while_filled(permissions):
+            path.chmod(_temporary_permissions(permissions))
+        if permissions != _temporary_permissions(permissions):
             self._unfinished[path] = permissions
 
     def _may_change(self, path: Path, permissions: int) -> bool:
-        """Whether the folder may get the stored permissions, also if it has them already or is from an
-        interrupted run.
+        """Return whether an existing directory may be given the stored `permissions`.
+
+        It may if the caller requested that, if it has them already, or if it has the temporary permissions left by an
+        interrupted download.
         """
-        return self._set_modes or stat.S_IMODE(path.stat().st_mode) in (permissions, _while_filled(permissions))
+        return self._set_modes or stat.S_IMODE(path.stat().st_mode) in (
+            permissions,
+            _temporary_permissions(permissions),
+        )
 
     def finish(self) -> None:
-        """Set the final permissions, beginning with the deepest folders."""
+        """Set the final permissions, beginning with the deepest directories."""
         for path in sorted(self._unfinished, key=lambda one: len(one.parts), reverse=True):
             with contextlib.suppress(OSError):
                 path.chmod(self._unfinished[path])
 
 
 class RetrieveWatcher(Protocol):
-    """Called in the event loop with the results of `retrieve_folder`; must not block."""
+    """Callbacks that receive the results of `retrieve_folder`. They run in the event loop and must not block."""
 
     def retrieved(self, outcome: Retrieved) -> None: ...
     def failed(self, problem: Problem) -> None: ...
     def moved(self, count: int) -> None:
-        """`count` more bytes have arrived."""
+        """Report that `count` more bytes have been downloaded."""
         ...
 
 
@@ -162,13 +176,16 @@ async def retrieve_folder(
     keep_same: bool = False,
     at: datetime | None = None,
 ) -> bool:
-    """Write every key below the key folder `prefix` ("" for all) to `folder`, which is created if necessary.
+    """Download every key below the folder `prefix` ("" for all keys) into the local directory `folder`.
 
-    Each file appears complete or not at all. Other files in the folder stay. When this returns, each key was reported
-    to `watcher`. Returns whether the listing may be stale. KeyNotFound: there is no key below `prefix`. With
-    `keep_same`, a file that has the stored content is not transferred again, even if files are replaced, and only gets
-    the stored time and permissions. After a lost link, the client dials the node again a few times. `at`: the folder as
-    it was at that moment (`Client.page_keys`).
+    The directory is created if necessary, and other files in it are left alone. Each file appears completely or not at
+    all, and each key is reported to `watcher`. If the connection is lost, the client reconnects a few times.
+
+    With `keep_same`, a file that already has the stored content is not downloaded again, even if `if_exists` says to
+    replace it; it only gets the stored mtime and permissions. With `at`, the folder is downloaded as it was at that
+    point in time (see `Client.page_keys`).
+
+    Returns whether the key listing may be stale. Raises KeyNotFound if there is no key below `prefix`.
     """
     folder = Path(folder)
     hashes = await asyncio.to_thread(has_files, folder)
@@ -182,56 +199,70 @@ async def retrieve_folder(
     below = f"{prefix}/" if prefix else ""
     modes = {}
     found = functools.partial(client.page_found, FOLDER_PART, folders=True, at=at)
-    async for entry in _entries(found, first):  # the entries of folders, which a listing has after most of their files
+    async for entry in _entries(found, first):  # folder entries first: a listing has them after most of their files
         if not entry.key.startswith(below):
             break
         if _is_folder(entry):
             with contextlib.suppress(InvalidInput):  # reported later
                 modes[folder_of(folder, prefix, entry.key)] = entry.mode
-    tree = _Tree(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
-    together = release_of(await lasting(client.node_version)) >= TAKES_GROUPS
-    await tree.bring(_entries(functools.partial(page, below), first), together=together)
+    downloader = _TreeDownloader(client, prefix, folder, watcher, if_exists, keep_same=keep_same, modes=modes)
+    use_batches = release_of(await lasting(client.node_version)) >= TAKES_GROUPS
+    await downloader.download(_entries(functools.partial(page, below), first), use_batches=use_batches)
     return first.stale
 
 
 class OnDisk(NamedTuple):
-    """Existing files that `retrieve_entries` may use, by key."""
+    """Information about existing local files that `retrieve_entries` may replace or reuse, by key."""
 
-    replaced: Mapping[str, os.stat_result]  # the attributes of a file that may be replaced
+    replaced: Mapping[str, os.stat_result]  # files that may be replaced if they still have these attributes
     same: Mapping[str, SameContent]
-    beside: Collection[str] = ()  # files that get another name if a folder has theirs
-    key_of: Callable[[str], str] = str  # the key that a file or folder would get by its name on disk (`Spelling`)
+    beside: Collection[str] = ()  # keys of files that get a substitute name if a directory has theirs
+    key_of: Callable[[str], str] = str  # maps a stored key to its spelling on disk (see `NameMapper`)
 
 
 async def retrieve_entries(
-    client: Client, prefix: str, folder: Path, entries: Sequence[KeyEntry], watcher: RetrieveWatcher, on_disk: OnDisk
+    client: Client,
+    prefix: str,
+    folder: Path,
+    entries: Sequence[KeyEntry],
+    watcher: RetrieveWatcher,
+    local_files: OnDisk,
 ) -> None:
-    """Write some of the keys below `prefix`, in their order, as `retrieve_folder` does.
+    """Download the given versions below `prefix` into `folder`, as `retrieve_folder` does. `entries` must be sorted by
+    key.
 
-    Only the files in `on_disk` are replaced. FileThere is reported for others in the way with other content, and for
-    those that were changed meanwhile. Existing folders get the permissions of their entries.
+    Only the files in `local_files.replaced` are overwritten. FileThere is reported if one of them has changed in the
+    meantime, or if any other file with different content is in the way. Existing directories get their stored
+    permissions.
     """
     modes = {}
     for entry in entries:
         if _is_folder(entry):
             with contextlib.suppress(InvalidInput):  # reported later
-                modes[folder_of(folder, prefix, on_disk.key_of(entry.key))] = entry.mode
-    tree = _Tree(client, prefix, folder, watcher, IfExists.FAIL, keep_same=True, modes=modes, on_disk=on_disk)
-    await tree.bring(each(entries), together=release_of(await lasting(client.node_version)) >= TAKES_GROUPS)
+                modes[folder_of(folder, prefix, local_files.key_of(entry.key))] = entry.mode
+    downloader = _TreeDownloader(
+        client, prefix, folder, watcher, IfExists.FAIL, keep_same=True, modes=modes, local_files=local_files
+    )
+    await downloader.download(each(entries), use_batches=release_of(await lasting(client.node_version)) >= TAKES_GROUPS)
 
 
 def _is_folder(entry: KeyEntry) -> bool:
-    """Whether this is the entry of a folder. Nodes of release 0.1.0 do not store the type in the mode."""
+    """Return whether `entry` represents a directory, judging by its key and size.
+
+    The mode is not used, because nodes of release 0.1.0 do not store the file type in it.
+    """
     return is_folder_key(entry.key) and not entry.size
 
 
 def folder_of(folder: Path, prefix: str, key: str) -> Path:
-    """The folder whose entry has this key."""
+    """Return the local directory for the folder entry `key`, when the keys below `prefix` are downloaded to
+    `folder`.
+    """
     key = key.removesuffix(FOLDER_PART).rstrip("/")
     return folder if key == prefix else path_below(folder, prefix, key)
 
 
-_Pages = Callable[[str], Awaitable[KeyPage]]  # the page behind a key
+_Pages = Callable[[str], Awaitable[KeyPage]]  # fetches the page that follows a key
 
 
 async def _entries(page_after: _Pages, first: KeyPage) -> AsyncIterator[KeyEntry]:
@@ -244,24 +275,28 @@ async def _entries(page_after: _Pages, first: KeyPage) -> AsyncIterator[KeyEntry
         page = await lasting(functools.partial(page_after, page.after))
 
 
-class _There(Enum):
-    """What exists at the target of a file."""
+class _Existing(Enum):
+    """The kind of thing that already exists at the destination path of a download."""
 
     NOTHING = auto()
     LINK = auto()
     OTHER = auto()
 
 
-class _Spot(NamedTuple):
-    """The target of a file. `renamed`: a folder has its name, or the file system does not support it."""
+class _Destination(NamedTuple):
+    """The local path to which a file is downloaded, and what exists there now.
+
+    `renamed` means that the path has a substitute name, because a directory has the file's name or the file system
+    rejects it.
+    """
 
     path: Path
-    there: _There
+    existing: _Existing
     renamed: bool
 
 
-class _Tree:
-    """One call of `retrieve_folder`."""
+class _TreeDownloader:
+    """Downloads the files of one `retrieve_folder` or `retrieve_entries` call."""
 
     def __init__(
         self,
@@ -273,45 +308,49 @@ class _Tree:
         *,
         keep_same: bool,
         modes: dict[Path, int],
-        on_disk: OnDisk | None = None,
+        local_files: OnDisk | None = None,
     ) -> None:
         self._client, self._watcher = client, watcher
         self._prefix, self._folder = prefix, folder
         self._if_exists = if_exists
         self._compares = if_exists is IfExists.FAIL or (if_exists is IfExists.REPLACE and keep_same)
         self._names = PossibleNames()
-        self._on_disk = on_disk or OnDisk({}, {})
-        self._forms = DiskForms(folder, prefix, functools.partial(listed, client)) if on_disk is None else None
+        self._local_files = local_files or OnDisk({}, {})
+        self._local_names = (
+            DiskForms(folder, prefix, functools.partial(listed, client)) if local_files is None else None
+        )
         replace = if_exists is IfExists.REPLACE
-        self._folders = Folders(folder, modes, self._names, replace=replace, set_modes=on_disk is not None)
+        self._folders = Folders(folder, modes, self._names, replace=replace, set_modes=local_files is not None)
         self._afterwards = Afterwards(together=True)
-        self._groups = asyncio.Semaphore(GROUPS_IN_FLIGHT)
-        self._writing = asyncio.Semaphore(2)  # one group is written while the disk syncs another
+        self._batch_slots = asyncio.Semaphore(GROUPS_IN_FLIGHT)
+        self._writing = asyncio.Semaphore(2)  # one batch is written while another is fsynced
         self._listed: tuple[Path, frozenset[str]] = (Path(), frozenset())
-        self._behind_links: list[KeyEntry] = []  # files whose target is a link now
-        self._hidden: list[KeyEntry] = []  # files with the same name as a folder
-        self._beside = set(self._on_disk.beside)  # keys of files that get another name if a folder has theirs
+        self._at_symlinks: list[KeyEntry] = []  # files whose destination is currently a symlink
+        self._shadowed: list[KeyEntry] = []  # files with the same name as a directory
+        self._may_rename = set(
+            self._local_files.beside
+        )  # keys of files that get a substitute name if a directory has theirs
         self._empty: list[KeyEntry] = []
         self._links: list[KeyEntry] = []
         self._planned: list[tuple[KeyEntry, PlannedLink]] = []
 
-    async def bring(self, entries: AsyncIterator[KeyEntry], *, together: bool) -> None:
-        """Retrieve all entries. `together`: the node sends small files in groups."""
+    async def download(self, entries: AsyncIterator[KeyEntry], *, use_batches: bool) -> None:
+        """Download all entries. `use_batches` says whether the node can send small files in batches."""
         await asyncio.to_thread(self._folders.make, self._folder)
         try:
-            if together:
+            if use_batches:
                 size_max = await self._client.grouped_bytes_max()
-                groups = grouped(
+                batches = grouped(
                     self._files(entries),
                     lambda entry: entry.size <= size_max and not stat.S_ISLNK(entry.mode),
                     lambda entry: entry.size,
                 )
-                await in_flight(groups, self._bring_group)
+                await in_flight(batches, self._download_batch)
             else:
-                await in_flight(self._files(entries), self._bring_file)
-            await in_flight(each(self._behind_links), functools.partial(self._bring_file, last=True))
-            await in_flight(each(self._empty), self._bring_folder)
-            await in_flight(each(self._hidden), self._bring_file)
+                await in_flight(self._files(entries), self._download_file)
+            await in_flight(each(self._at_symlinks), functools.partial(self._download_file, last=True))
+            await in_flight(each(self._empty), self._make_directory)
+            await in_flight(each(self._shadowed), self._download_file)
             await in_flight(each(self._links), self._read_link)
             await self._make_links()
             await asyncio.to_thread(self._afterwards.settle)
@@ -319,14 +358,14 @@ class _Tree:
             self._folders.finish()
 
     async def _files(self, entries: AsyncIterator[KeyEntry]) -> AsyncIterator[KeyEntry]:
-        """The files, without those that have the same name as a folder with files (`_hidden`).
+        """Yield the entries of files. Put aside folder entries, and files that have the same name as a folder.
 
-        Both `a` and `a/b` may be current. Keys are sorted, so `a` waits until no more `a/…` can follow.
+        Both `a` and `a/b` may be current keys. Keys are sorted, so `a` is held back until no key `a/…` can follow.
         """
         waiting: list[KeyEntry] = []
         async for entry in entries:
-            if self._forms is not None and not entry.key.isascii():
-                await self._forms.find(entry.key, self._names.alike)
+            if self._local_names is not None and not entry.key.isascii():
+                await self._local_names.find(entry.key, self._names.alike)
             still: list[KeyEntry] = []
             above: KeyEntry | None = None
             for one in waiting:
@@ -340,9 +379,9 @@ class _Tree:
             waiting = still
             if above is not None:
                 if _is_folder(entry) and entry.version < above.version:
-                    continue  # the empty folder was replaced by a file
-                self._hidden.append(above)
-                self._beside.add(above.key)
+                    continue  # the empty directory was replaced by a file
+                self._shadowed.append(above)
+                self._may_rename.add(above.key)
                 waiting.remove(above)
             if _is_folder(entry):
                 self._empty.append(entry)
@@ -351,50 +390,53 @@ class _Tree:
         for entry in waiting:
             yield entry
 
-    async def _bring_group(self, group: Sequence[KeyEntry]) -> None:
-        """Retrieve small files together if their names are free, and all others one by one."""
-        brought: set[str] = set()
-        if len(group) > 1:
-            async with self._groups:
-                free = await asyncio.to_thread(self._free_places, group)
+    async def _download_batch(self, batch: Sequence[KeyEntry]) -> None:
+        """Download in one request the small files whose destinations do not exist yet, then the others one by one."""
+        downloaded: set[str] = set()
+        if len(batch) > 1:
+            async with self._batch_slots:
+                free = await asyncio.to_thread(self._free_destinations, batch)
                 if free:
-                    brought = await self._bring_together(free)
-        for entry in group:
-            if entry.key not in brought:
-                await self._bring_file(entry)
+                    downloaded = await self._download_small_files(free)
+        for entry in batch:
+            if entry.key not in downloaded:
+                await self._download_file(entry)
 
-    def _free_places(self, group: Sequence[KeyEntry]) -> list[tuple[KeyEntry, Path]]:
-        """The files whose own names are free, with their paths. Creates their folders."""
+    def _free_destinations(self, batch: Sequence[KeyEntry]) -> list[tuple[KeyEntry, Path]]:
+        """Return the files whose destination name is valid and not taken, each with its path. Create their
+        directories.
+        """
         free: list[tuple[KeyEntry, Path]] = []
-        for _, entries in itertools.groupby(group, lambda entry: entry.key.rpartition("/")[0]):
+        for _, entries in itertools.groupby(batch, lambda entry: entry.key.rpartition("/")[0]):
             folder: Path | None = None
             taken: frozenset[str] = frozenset()
             for entry in entries:
-                if entry.key in self._on_disk.same:
+                if entry.key in self._local_files.same:
                     continue
                 name = entry.key.rpartition("/")[2]
                 if folder is not None and is_plain_name(name):
                     if name.casefold() not in taken:
                         free.append((entry, folder / name))
                     continue
-                with contextlib.suppress(*OF_ONE_FILE, OSError, ValueError):  # reported when it is brought alone
-                    spot = self._place(entry)
-                    if spot.there is _There.NOTHING and not spot.renamed:
-                        free.append((entry, spot.path))
-                        folder = spot.path.parent
+                with contextlib.suppress(*OF_ONE_FILE, OSError, ValueError):  # reported when it is downloaded alone
+                    destination = self._destination_of(entry)
+                    if destination.existing is _Existing.NOTHING and not destination.renamed:
+                        free.append((entry, destination.path))
+                        folder = destination.path.parent
                         taken = self._names_in(folder)
         return free
 
     def _names_in(self, folder: Path) -> frozenset[str]:
-        """The names in the folder when this run reached it, in lower case. Names taken later are noticed when they are
-        used.
+        """Return the case-folded names in a directory. The listing of the most recent directory is cached.
+
+        A name that is created after the listing is noticed when the download tries to use it.
         """
         if self._listed[0] != folder:
             self._listed = folder, frozenset(map(str.casefold, os.listdir(folder)))
         return self._listed[1]
 
-    async def _bring_together(self, free: Sequence[tuple[KeyEntry, Path]]) -> set[str]:
-        """Returns the keys of the files that were created."""
+    async def _download_small_files(self, free: Sequence[tuple[KeyEntry, Path]]) -> set[str]:
+        """Download small files in one request and write them to their paths. Return the keys of the files created."""
         contents = await lasting(lambda: self._client.retrieve_files([entry for entry, _ in free], views=True))
         arrived = [
             Arrived(msgspec.structs.replace(entry, hash=one.hash), path, one.content)
@@ -403,55 +445,57 @@ class _Tree:
         ]
         async with self._writing:
             named = await asyncio.to_thread(write_together, arrived, self._afterwards)
-        brought = set()
-        for file, there in zip(arrived, named, strict=True):
-            if there:
-                brought.add(file.entry.key)
+        downloaded = set()
+        for file, was_created in zip(arrived, named, strict=True):
+            if was_created:
+                downloaded.add(file.entry.key)
                 self._watcher.moved(file.entry.size)
                 self._watcher.retrieved(Retrieved(file.entry, file.path, file.entry.size, 0, False))
-        return brought
+        return downloaded
 
-    async def _bring_file(self, entry: KeyEntry, *, last: bool = False) -> None:
+    async def _download_file(self, entry: KeyEntry, *, last: bool = False) -> None:
         if stat.S_ISLNK(entry.mode):
             self._links.append(entry)
             return
-        with self._of_one(entry):
-            spot = await asyncio.to_thread(self._place, entry)
-            if spot.there is _There.LINK and not last:
-                self._behind_links.append(entry)
+        with self._per_file_errors(entry):
+            destination = await asyncio.to_thread(self._destination_of, entry)
+            if destination.existing is _Existing.LINK and not last:
+                self._at_symlinks.append(entry)
                 return
             try:
-                outcome = await self._retrieve(entry, spot)
+                outcome = await self._retrieve(entry, destination)
             except FileThere:
-                # Another file was created meanwhile, maybe one whose name differs only in case.
-                if spot.there is not _There.NOTHING:
+                # Another file was created in the meantime, perhaps one whose name differs only in case.
+                if destination.existing is not _Existing.NOTHING:
                     raise
-                spot = await asyncio.to_thread(self._place, entry)
-                outcome = await self._retrieve(entry, spot)
-            self._watcher.retrieved(outcome._replace(renamed=spot.renamed))
+                destination = await asyncio.to_thread(self._destination_of, entry)
+                outcome = await self._retrieve(entry, destination)
+            self._watcher.retrieved(outcome._replace(renamed=destination.renamed))
 
-    def _place(self, entry: KeyEntry) -> _Spot:
-        """The target of a file, and what exists there. Creates its folder."""
-        wanted = path_below(self._folder, self._prefix, self._on_disk.key_of(entry.key), replaces_link=True)
+    def _destination_of(self, entry: KeyEntry) -> _Destination:
+        """Return the destination path of a file and what exists there. Create its parent directory."""
+        wanted = path_below(self._folder, self._prefix, self._local_files.key_of(entry.key), replaces_link=True)
         path = self._names.of(self._folders.make(wanted.parent) / wanted.name)
-        if entry.key in self._beside and os.path.isdir(path) and not os.path.islink(path):
+        if entry.key in self._may_rename and os.path.isdir(path) and not os.path.islink(path):
             path = path.with_name(other_name(path.name))
-        there = _There.LINK if os.path.islink(path) else _There.OTHER if os.path.lexists(path) else _There.NOTHING
-        return _Spot(path, there, renamed=one_spelling(str(path)) != one_spelling(str(wanted)))
+        existing = (
+            _Existing.LINK if os.path.islink(path) else _Existing.OTHER if os.path.lexists(path) else _Existing.NOTHING
+        )
+        return _Destination(path, existing, renamed=one_spelling(str(path)) != one_spelling(str(wanted)))
 
-    async def _retrieve(self, entry: KeyEntry, spot: _Spot) -> Retrieved:
-        path = spot.path
-        replaces = self._on_disk.replaced.get(entry.key)
-        same = self._on_disk.same.get(entry.key)
-        if spot.there is _There.NOTHING and same is not None:
+    async def _retrieve(self, entry: KeyEntry, destination: _Destination) -> Retrieved:
+        path = destination.path
+        replaces = self._local_files.replaced.get(entry.key)
+        same = self._local_files.same.get(entry.key)
+        if destination.existing is _Existing.NOTHING and same is not None:
             if await asyncio.to_thread(take_over, same, path, entry, self._afterwards):
                 return Retrieved(entry, path, 0, 0, False)
-        elif spot.there is not _There.NOTHING and self._compares and replaces is None:
-            found = await self._compare(entry, path, spot.there)
+        elif destination.existing is not _Existing.NOTHING and self._compares and replaces is None:
+            found = await self._compare(entry, path, destination.existing)
             if found is not None:
                 return found
         numbers = self._if_exists is IfExists.NUMBER
-        if_exists = IfExists.FAIL if spot.there is _There.NOTHING and not numbers else self._if_exists
+        if_exists = IfExists.FAIL if destination.existing is _Existing.NOTHING and not numbers else self._if_exists
         if replaces is not None:
             if_exists = IfExists.REPLACE
         moved = Moved(self._watcher.moved)
@@ -468,8 +512,11 @@ class _Tree:
             )
         )
 
-    async def _compare(self, entry: KeyEntry, path: Path, there: _There) -> Retrieved | None:
-        """The result for an existing file; None: replace it."""
+    async def _compare(self, entry: KeyEntry, path: Path, existing: _Existing) -> Retrieved | None:
+        """Compare an existing file with the stored version. Return the result of skipping it, or None to replace it.
+
+        Raises FileThere if its content differs and it must not be replaced.
+        """
         known = msgspec.structs.replace(entry, hash=await content_in_store(self._client, entry))
         try:
             found = await found_there(known, path, stale=False, afterwards=self._afterwards)
@@ -477,14 +524,14 @@ class _Tree:
             if self._if_exists is IfExists.FAIL:
                 raise
             return None
-        if found.differs and self._if_exists is IfExists.REPLACE and there is _There.OTHER:
+        if found.differs and self._if_exists is IfExists.REPLACE and existing is _Existing.OTHER:
             await asyncio.to_thread(set_facts, path, mode=entry.mode, mtime_ns=entry.mtime_ns)
             return found._replace(differs=not await asyncio.to_thread(has_facts, path, entry))
         return found
 
-    async def _bring_folder(self, entry: KeyEntry) -> None:
-        with self._of_one(entry):
-            path = folder_of(self._folder, self._prefix, self._on_disk.key_of(entry.key))
+    async def _make_directory(self, entry: KeyEntry) -> None:
+        with self._per_file_errors(entry):
+            path = folder_of(self._folder, self._prefix, self._local_files.key_of(entry.key))
             await asyncio.to_thread(self._folders.make, path)
 
     async def _read_link(self, entry: KeyEntry) -> None:
@@ -492,29 +539,29 @@ class _Tree:
             async with self._client.retrieve_stream(entry.key, version=entry.version) as file:
                 return await link_text(file)
 
-        with self._of_one(entry):
-            spot = await asyncio.to_thread(self._place, entry)
-            self._planned.append((entry, PlannedLink(spot.path, await lasting(read), entry.mtime_ns)))
+        with self._per_file_errors(entry):
+            destination = await asyncio.to_thread(self._destination_of, entry)
+            self._planned.append((entry, PlannedLink(destination.path, await lasting(read), entry.mtime_ns)))
 
     async def _make_links(self) -> None:
-        replaced = [one for one in self._planned if one[0].key in self._on_disk.replaced]
-        others = [one for one in self._planned if one[0].key not in self._on_disk.replaced]
+        replaced = [one for one in self._planned if one[0].key in self._local_files.replaced]
+        others = [one for one in self._planned if one[0].key not in self._local_files.replaced]
         for planned, if_exists in ((replaced, IfExists.REPLACE), (others, self._if_exists)):
             links = [link for _, link in planned]
             found = await asyncio.to_thread(make_links, self._folder, links, if_exists) if links else []
             for (entry, _), made in zip(planned, found, strict=True):
-                with self._of_one(entry):
+                with self._per_file_errors(entry):
                     if isinstance(made, FileUnusable):
                         raise made
                     self._watcher.retrieved(linked(entry, made, stale=False))
 
     @contextlib.contextmanager
-    def _of_one(self, entry: KeyEntry) -> Iterator[None]:
-        """Report errors that concern only this entry, and continue with the others."""
+    def _per_file_errors(self, entry: KeyEntry) -> Iterator[None]:
+        """Report and suppress errors that affect only this entry, so that the other downloads continue."""
         key = entry.key.removesuffix(f"/{FOLDER_PART}") if _is_folder(entry) else entry.key
         try:
             yield
-        except PeerError as error:  # a holder is unreachable, or this node
+        except PeerError as error:  # either a holder of the file or the client's own node is unreachable
             if concerns_all(error):
                 raise
             self._watcher.failed(Problem(key, error))

@@ -1,8 +1,8 @@
-"""What `sync` does before it replaces or deletes a file on disk: it makes sure that the content is not lost.
+"""Make sure that `sync` loses no content when it overwrites or deletes a local file.
 
-The store keeps replaced and removed versions in its history; a disk keeps nothing. So a file on disk is only replaced
-or deleted if its content is in the history of its key. Otherwise it stays: under its own name where it would be
-deleted, and as a conflict copy where another version needs the name.
+The cluster keeps replaced and removed versions in its history, but a local disk does not. A local file is therefore
+overwritten or deleted only if its content is in the history of its key. Otherwise it is kept: under its own name
+instead of being deleted, or as a conflict copy if another version needs the name.
 """
 
 from __future__ import annotations
@@ -37,38 +37,43 @@ _MACHINE_CHARACTERS_MAX = 32
 
 
 async def make_room(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Find out which files may be replaced, and set the others aside."""
+    """Check each local file that a download would overwrite, and rename it to a conflict copy if that would lose data.
+
+    A file that already has the stored content only gets the stored attributes. Files that are safe to overwrite are
+    recorded in `run.local_files`. Returns the updated steps.
+    """
     replaced: dict[str, os.stat_result] = {}
     following: list[Step] = []
 
     async def decide(step: Step) -> None:
         assert step.pair.found is not None
         with run.of_one(step.pair.found.path):
-            pair, facts = await asyncio.to_thread(as_now, step.pair)
+            pair, file_stat = await asyncio.to_thread(as_now, step.pair)
             found, entry = pair.found, pair.entry
             assert found is not None and entry is not None
             content = await content_of(found) if found.facts.st_size == entry.size else ""
             if content and content == await content_in_store(run.client, entry):
                 await _touch(run, pair, found, entry)
                 return
-            # A later version than the last common one came from the store, and the record of that was lost.
+            # In a conflict, the local file may be a version newer than the sync base: it was downloaded, but the record
+            # of that was lost.
             after = None if step.act is Act.RETRIEVE or step.agreed is None else step.agreed.version
             if (after is None or after > 0) and await is_in_history(run, pair, step.agreed, content, after or 0):
-                if stat.S_ISLNK(facts.st_mode) and not stat.S_ISLNK(entry.mode):
-                    text = "was a link, and is a file now, since another version is stored; its target is unchanged"
+                if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
+                    text = "this symlink was replaced by the stored file, which differs; its target is unchanged"
                     run.watcher.noted(found.path, f"{found.path}: {text}")
-                replaced[entry.key] = facts
+                replaced[entry.key] = file_stat
                 following.append(step._replace(act=Act.RETRIEVE))
                 return
-            copy = await _set_aside(run, pair, found)
+            copy = await _make_conflict_copy(run, pair, found)
             if copy is not None and run.both:
                 following.append(copy)
             following.append(Step(Pair(entry.key, None, entry), Act.RETRIEVE))
 
     def replaces(step: Step) -> bool:
         pair = step.pair
-        in_doubt = step.act in (Act.RETRIEVE, Act.CONFLICT) and not step.is_folder
-        return in_doubt and pair.found is not None and pair.entry is not None
+        may_overwrite = step.act in (Act.RETRIEVE, Act.CONFLICT) and not step.is_folder
+        return may_overwrite and pair.found is not None and pair.entry is not None
 
     await in_flight(each(filter(replaces, steps)), decide)
     run.on_disk = run.on_disk._replace(replaced=replaced)
@@ -76,12 +81,12 @@ async def make_room(run: SyncRun, steps: list[Step]) -> list[Step]:
 
 
 async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> None:
-    """Give a file that has the stored content the stored time and permissions."""
+    """Set the stored mtime and permissions on a local file that already has the stored content."""
     path = Path(found.path)
 
     def touch() -> bool:
         if path.is_symlink() and not stat.S_ISLNK(entry.mode):
-            return False  # it may lead out of the folder
+            return False  # the symlink may point outside the synced folder
         with where_supported():
             if stat.S_ISLNK(entry.mode):
                 os.utime(path, ns=(entry.mtime_ns, entry.mtime_ns), follow_symlinks=False)
@@ -94,8 +99,11 @@ async def _touch(run: SyncRun, pair: Pair, found: Found, entry: KeyEntry) -> Non
     run.arrive(entry, path)
 
 
-async def _set_aside(run: SyncRun, pair: Pair, found: Found) -> Step | None:
-    """Rename a file that another version replaces, and return the step that stores it."""
+async def _make_conflict_copy(run: SyncRun, pair: Pair, found: Found) -> Step | None:
+    """Rename a local file to a conflict copy, and return the step that uploads the copy.
+
+    Returns None in a dry run, or if the copy cannot be examined.
+    """
     path = Path(found.path)
     if run.dry_run:
         copy = path.with_name(conflict_name(path.name))
@@ -110,28 +118,35 @@ async def _set_aside(run: SyncRun, pair: Pair, found: Found) -> Step | None:
 
 
 async def clear_way(run: SyncRun, steps: list[Step]) -> list[Step]:
-    """Rename files that have the name of a folder that will be created, on either side."""
+    """Resolve name clashes between a file on one side and a directory on the other by renaming the file.
+
+    Returns the updated steps.
+    """
     wanted = {above for step in steps if step.act is Act.RETRIEVE for above in folders_above(step.pair.key)}
     if run.dry_run or not wanted:
         return steps
-    alone = {step.pair.key: step for step in steps if step.pair.entry is None}
+    local_only = {step.pair.key: step for step in steps if step.pair.entry is None}
     copies: list[Step] = []
     for path, key in await asyncio.to_thread(_files_among, run, wanted - {run.root.key}):
-        there = alone.get(key)
+        local_step = local_only.get(key)
         with run.of_one(str(path)):
-            if there is None or there.pair.found is None:  # the store has both, so `retrieve -r` writes it like this
+            if (
+                local_step is None or local_step.pair.found is None
+            ):  # the cluster has both: use the name `retrieve -r` would
                 await asyncio.to_thread(put_new, path, path.with_name(other_name(path.name)))
-            elif (copy := await _set_aside(run, there.pair, there.pair.found)) is not None and run.both:
+            elif (
+                copy := await _make_conflict_copy(run, local_step.pair, local_step.pair.found)
+            ) is not None and run.both:
                 copies.append(copy)
             run.is_late = True  # the next comparison finds the file under its new name
     renamed: set[str] = set()
     if run.both:
-        await in_flight(each(steps), partial(_yield_to_folder, run, renamed), DECISIONS_IN_FLIGHT)
+        await in_flight(each(steps), partial(_rename_clashing_key, run, renamed), DECISIONS_IN_FLIGHT)
     return [*(step for step in steps if step.pair.key not in renamed), *copies]
 
 
-async def _yield_to_folder(run: SyncRun, renamed: set[str], step: Step) -> None:
-    """Rename a stored file if a folder on disk has its name, and the store does not have that folder yet."""
+async def _rename_clashing_key(run: SyncRun, renamed: set[str], step: Step) -> None:
+    """Rename a stored file to a conflict copy if a local directory that is not stored yet has the same name."""
     key, found, entry = step.pair
     if step.act is not Act.RETRIEVE or found is not None or entry is None or step.is_folder:
         return
@@ -151,7 +166,7 @@ async def _yield_to_folder(run: SyncRun, renamed: set[str], step: Step) -> None:
 
 
 def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
-    """Those of these key folders that are files on disk."""
+    """Return the path and key of each of these key prefixes that exists on disk as a file instead of a directory."""
     found = []
     for key in sorted(keys):
         with contextlib.suppress(InvalidInput, OSError):
@@ -162,29 +177,32 @@ def _files_among(run: SyncRun, keys: Collection[str]) -> list[tuple[Path, str]]:
 
 
 def as_now(pair: Pair) -> tuple[Pair, os.stat_result]:
-    """A file with its present attributes, and those of a link that leads to it. It may have changed since the
-    comparison. Blocks. OSError.
+    """Stat the local file again, since it may have changed after the comparison. Does blocking I/O.
+
+    Returns the updated pair and the `lstat` result of the path; the two differ if the path is a symlink that is
+    followed. Raises OSError if the file is gone or inaccessible.
     """
     found = pair.found
     assert found is not None
     path = Path(found.path)
-    facts = path.lstat()
-    followed = stat.S_ISLNK(facts.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
-    return pair._replace(found=found._replace(facts=path.stat() if followed else facts)), facts
+    file_stat = path.lstat()
+    followed = stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(found.facts.st_mode)
+    return pair._replace(found=found._replace(facts=path.stat() if followed else file_stat)), file_stat
 
 
-def is_surely(pair: Pair, agreed: SyncBaseEntry | None) -> bool:
-    """Whether the file on disk is certainly the last common version."""
+def is_surely(pair: Pair, base: SyncBaseEntry | None) -> bool:
+    """Return whether the attributes of the local file, including its ctime, prove it unchanged since the last sync."""
     key, found, _ = pair
-    return found is not None and agreed is not None and agreed.is_surely(SyncBaseEntry.of(key, 0, found.facts))
+    return found is not None and base is not None and base.is_surely(SyncBaseEntry.of(key, 0, found.facts))
 
 
 async def is_in_history(
-    run: SyncRun, pair: Pair, agreed: SyncBaseEntry | None = None, content: str = "", after: int = 0
+    run: SyncRun, pair: Pair, base: SyncBaseEntry | None = None, content: str = "", after: int = 0
 ) -> bool:
-    """Whether the content on disk is a version of its key, later than `after`, that can still be retrieved.
+    """Return whether the local file's content can still be retrieved as a version of its key.
 
-    `content`: its hash, if the file was just read.
+    Only versions with a number above `after` count. `content` is the file's hash, if the caller has already computed
+    it.
     """
     assert pair.found is not None
     try:
@@ -192,8 +210,8 @@ async def is_in_history(
     except KeyNotFound:
         return False
     kept = [entry for entry in versions if not entry.removed and entry.version > after]
-    if agreed is not None and is_surely(pair, agreed):
-        same = [entry for entry in kept if entry.version == agreed.version]
+    if base is not None and is_surely(pair, base):
+        same = [entry for entry in kept if entry.version == base.version]
     else:
         same = [entry for entry in kept if entry.size == pair.found.facts.st_size]
         content = content or await content_of(pair.found) if same else ""
@@ -205,20 +223,23 @@ async def is_in_history(
 
 
 def set_aside(path: Path) -> Path:
-    """Rename a file to a free name that says when and where it was in conflict. Blocks. FileUnusable."""
+    """Rename a file to an unused conflict name, which includes the time and host name, and return the new path.
+
+    Raises FileUnusable if the rename fails. Does blocking I/O.
+    """
     for copy in numbered(path.with_name(conflict_name(path.name))):
         try:
             if put_new(path, copy):
                 return copy
         except OSError as error:
             raise FileUnusable(str(path), f"cannot be renamed to {copy.name}: {error.strerror or error}") from error
-    raise AssertionError("there is always another number")
+    raise AssertionError("numbered() never ends")
 
 
 def conflict_name(name: str) -> str:
-    """ "letter.txt" → "letter.conflict-20261224-180000-laptop.txt"."""
+    """Return the name for a conflict copy: "letter.txt" gives "letter.conflict-20261224-180000-laptop.txt"."""
     machine = re.sub(r"[^A-Za-z0-9-]", "-", platform.node().partition(".")[0])[:_MACHINE_CHARACTERS_MAX]
     mark = f"{CONFLICT_MARK}{time.strftime('%Y%m%d-%H%M%S')}{f'-{machine}' if machine else ''}"
     stem, ending = Path(name).stem, Path(name).suffix
-    room = _NAME_BYTES_MAX - len(mark) - len(os.fsencode(ending)) - len("-99")
-    return f"{os.fsdecode(os.fsencode(stem)[:room])}{mark}{ending}"
+    stem_bytes_max = _NAME_BYTES_MAX - len(mark) - len(os.fsencode(ending)) - len("-99")
+    return f"{os.fsdecode(os.fsencode(stem)[:stem_bytes_max])}{mark}{ending}"

@@ -1,6 +1,6 @@
-"""The files of a folder beside the keys that the store has: the one comparison of all commands.
+"""Merge-join the files of a local directory with the keys in the cluster. All commands compare this way.
 
-Files and keys are read at the same time. Both are sorted, so this needs little memory, however many there are.
+Files and keys are read at the same time. Both are sorted, so the join needs little memory however many there are.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from dfs_core.client.tree import Found, Problem
 from dfs_core.encoding.control_messages import KeyEntry, KeyPage
 from dfs_core.limits import LIST_PAGE_MAX
 
-_FIRST, _MOST = 64, 4096  # pairs of the first list, which is there at once, and of later ones
+_FIRST_BATCH, _BATCH_MAX = 64, 4096  # batch sizes: the first is small so that it arrives quickly, then they double
 Kept = TypeVar("Kept")
 
 
 class Pair(NamedTuple):
-    """What is on disk and in the store under one key. None: nothing."""
+    """The local file (`found`) and the stored version (`entry`) for one key. A side that lacks the key is None."""
 
     key: str
     found: Found | None
@@ -31,10 +31,10 @@ class Pair(NamedTuple):
 
 
 class FolderScan(Generic[Kept]):
-    """Each pair once, sorted by key, in lists: `async for items in scan: …`.
+    """Pairs local files with stored versions by key, and yields sorted batches: `async for batch in scan: …`.
 
-    During the iteration, `problems` gets what cannot be compared. `stale`: no leader confirmed the listing, so a key
-    may be missing in it. `confirmed`: one did for the keys of this moment.
+    During the iteration, `problems` collects the files that cannot be compared. `stale` is set if any page of the key
+    listing was not confirmed by a leader, so that keys may be missing. `confirmed` says whether the current page was.
     """
 
     def __init__(
@@ -42,37 +42,37 @@ class FolderScan(Generic[Kept]):
         client: Client,
         prefix: str,
         files: Iterator[Found | Problem],
-        judge: Callable[[Pair], Kept | None],
+        classify: Callable[[Pair], Kept | None],
         *,
         hashes: bool = False,
         confirming: PageRetry | None = None,
     ) -> None:
-        """`files`: sorted, with keys that begin with `prefix`. `judge` is called for each pair, in a thread; the lists
-        have what it returned, but no None. `hashes`: list them, too.
+        """`files` must be sorted by key, and all their keys must begin with `prefix`.
 
-        `confirming`: several scans with the same one wait for a missing leader only once.
+        `classify` is called in a thread for each pair; the batches contain its results, except None. With `hashes`, the
+        listing includes content hashes. Scans that share a `page_retry` wait for a missing leader only once in total.
         """
-        self._client, self._prefix, self._judge, self._hashes = client, prefix, judge, hashes
+        self._client, self._prefix, self._classify, self._hashes = client, prefix, classify, hashes
         self._files = files
-        self._confirming = confirming or PageRetry()
-        self._ahead: Found | None = None
+        self._page_retry = confirming or PageRetry()
+        self._next_file: Found | None = None
         self.problems: list[Problem] = []
         self.stale, self.confirmed = False, True
 
     async def __aiter__(self) -> AsyncIterator[list[Kept]]:
         page = await self._first_page()
         following: asyncio.Task[KeyPage] | None = None
-        size = _FIRST
-        await asyncio.to_thread(self._step)
+        size = _FIRST_BATCH
+        await asyncio.to_thread(self._advance)
         try:
             while True:
                 self.stale, self.confirmed = self.stale or page.stale, not page.stale
                 following = asyncio.create_task(self._page(page.after)) if page.after else None
-                pairs = self._beside(page.entries, last=not page.after)
-                kept = (one for pair in pairs if pair is not None and (one := self._judge(pair)) is not None)
-                while some := await asyncio.to_thread(_take, kept, size):
-                    yield some
-                    size = min(2 * size, _MOST)
+                pairs = self._merge(page.entries, last=not page.after)
+                results = (one for pair in pairs if pair is not None and (one := self._classify(pair)) is not None)
+                while batch := await asyncio.to_thread(_take, results, size):
+                    yield batch
+                    size = min(2 * size, _BATCH_MAX)
                 if following is None:
                     return
                 page = await following
@@ -84,51 +84,58 @@ class FolderScan(Generic[Kept]):
         return await self._page("")
 
     async def _page(self, after: str) -> KeyPage:
-        ask = partial(self._client.page_keys, self._prefix, after, LIST_PAGE_MAX, folders=True, hashes=self._hashes)
-        return await lasting(partial(self._confirming.page, ask))
+        fetch = partial(self._client.page_keys, self._prefix, after, LIST_PAGE_MAX, folders=True, hashes=self._hashes)
+        return await lasting(partial(self._page_retry.page, fetch))
 
-    def _step(self) -> None:
-        """Go on to the next file. Blocks, as all of the following."""
-        self._ahead = None
+    def _advance(self) -> None:
+        """Advance to the next local file, recording any problems on the way. Does blocking I/O."""
+        self._next_file = None
         for item in self._files:
             if isinstance(item, Found):
-                self._ahead = item
+                self._next_file = item
                 return
             self._fail(item)
 
     def _fail(self, problem: Problem) -> None:
         self.problems.append(problem)
 
-    def _beside(self, entries: Iterable[KeyEntry], *, last: bool) -> Iterator[Pair | None]:
-        """The pairs up to the last of `entries`; all remaining ones if these entries are the `last`."""
+    def _merge(self, entries: Iterable[KeyEntry], *, last: bool) -> Iterator[Pair | None]:
+        """Yield the pairs for one page of stored keys, merged with the local files that sort before or among them.
+
+        If this is the `last` page, also yield all remaining local files. Does blocking I/O.
+        """
         for entry in entries:
-            while self._ahead is not None and self._ahead.key < entry.key:  # the same order as that of UTF-8 bytes
-                yield self._pair(self._ahead.key, None)
+            while self._next_file is not None and self._next_file.key < entry.key:  # str order equals UTF-8 byte order
+                yield self._pair(self._next_file.key, None)
             yield self._pair(entry.key, entry)
-        while last and self._ahead is not None:
-            yield self._pair(self._ahead.key, None)
+        while last and self._next_file is not None:
+            yield self._pair(self._next_file.key, None)
 
     def _pair(self, key: str, entry: KeyEntry | None) -> Pair | None:
-        """The next pair, which has this key. None: it is left out."""
-        found = self._ahead
+        """Return the pair for `key` and advance past its local file, if any. Returns None if the key is to be
+        skipped.
+        """
+        found = self._next_file
         if found is None or found.key != key:
-            return self._alone(key, entry)
-        self._step()
+            return self._remote_only(key, entry)
+        self._advance()
         return Pair(key, found, entry)
 
-    def _alone(self, key: str, entry: KeyEntry | None) -> Pair | None:
-        """A key without a file."""
+    def _remote_only(self, key: str, entry: KeyEntry | None) -> Pair | None:
+        """Return the pair for a stored key that has no local file, or None to skip it. This base class skips them
+        all.
+        """
         return None
 
 
-def _take(items: Iterator[Kept], most: int) -> list[Kept]:
-    return list(islice(items, most))
+def _take(items: Iterator[Kept], count: int) -> list[Kept]:
+    return list(islice(items, count))
 
 
 async def unreadable_below(client: Client, prefix: str) -> frozenset[str]:
-    """The keys whose content no node can read now: their files are stored again, to restore it."""
+    """Return the keys below `prefix` whose content no node can read now. Uploading their files again repairs them."""
 
-    async def ask() -> frozenset[str]:
+    async def fetch() -> frozenset[str]:
         return frozenset([entry.key async for entry in client.unreadable_keys(prefix)])
 
-    return await lasting(ask)
+    return await lasting(fetch)

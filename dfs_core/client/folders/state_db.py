@@ -1,16 +1,17 @@
-"""What this client remembers of files on disk, in SQLite files of its own.
+"""The client's SQLite databases about local files: the stat cache and the sync base.
 
-They may be lost, damaged or out of date at any time: they are then created again, empty, and files are read again.
+They may be lost, damaged or out of date at any time. They are then recreated empty, and files are read again.
 
-- `StatCache` is a cache of all files that were stored: a row says that a version of a key has the content of a file
-  with this device, inode, size, mtime and ctime. The kernel sets the ctime at each change, and no program can set it,
-  so a file with the same five values is unchanged, unless it was changed again within the resolution of file times.
-  This is up to 2 s (FAT), and writes to mapped memory may get a time that is half a minute old. A row therefore counts
-  only if the file was unchanged for SETTLE_S before it was read. Only times of this machine's clock are compared. On
-  file systems that do not store the ctime, no row counts.
-- `SyncBase` is what `sync` knows of one folder and one key folder, each pair in a file of its own: which version each
-  file on disk is, and what both sides had. Removals rely on it, so nothing else writes to it, and changes are written
-  in one transaction. A file without a row counts as new on both sides, so nothing is removed because of it.
+- `StatCache` covers all uploaded files. A row says that a version of a key has the content of the file with this
+  device, inode, size, mtime and ctime. The kernel updates the ctime on every change and no program can set it, so a
+  file with the same five values is unchanged, unless it changed again within the resolution of file times. That
+  resolution is up to 2 s (FAT), and a write to mapped memory may get a timestamp that is half a minute old. A row is
+  therefore trusted only if the file had been unchanged for SETTLE_S when it was read. Only times from this machine's
+  clock are compared. On file systems that do not store the ctime, no row is trusted.
+- `SyncBase` is the state that a local directory and a key prefix had at the last `sync`, in one database per such pair:
+  which version each local file is, and which files both sides had. Removals depend on it, so nothing else writes to it,
+  and changes are written in one transaction. A file without a row counts as new on both sides, so a missing row never
+  causes a removal.
 """
 
 from __future__ import annotations
@@ -37,86 +38,90 @@ from dfs_core.paths import home
 
 
 def usual_path(*names: str) -> Path | None:
-    """The path of a record in the user's data folder. None: no home folder is known."""
+    """Return the path of `names` in the client's state directory, or None if the user has no home directory."""
     try:
         return home().joinpath(RECORD_FOLDER, *names)
     except DfsError:
         return None
 
 
-_ROWS_AT_ONCE = 256
+_FETCH_ROWS = 256
 
 
 class Record:
-    """One of these files. Calls block and never fail: if it cannot be used, nothing is known or stored.
+    """A SQLite file for client state whose loss is harmless. Methods do blocking I/O and never raise database errors.
 
-    `trouble` says where it should be and why it is not there. When a run is cancelled, one of its threads may still
-    read while the record is closed: SQLite would end the process then, so each step has the lock.
+    If the file cannot be used, reads return nothing, writes are dropped, and `error_text` has its path and the reason.
+    Every SQLite call holds a lock, because a thread of a cancelled run may still be reading when the file is closed,
+    which would crash the process.
     """
 
     def __init__(self, path: Path | None, schema: str) -> None:
-        """`schema`: the statements that create its tables."""
-        self._path, self.trouble = path, "" if path else "there is no home folder"
-        self._using = threading.RLock()
+        """Open or create the database. `schema` is the SQL script that creates its tables."""
+        self._path, self.trouble = path, "" if path else "there is no home directory"
+        self._lock = threading.RLock()
         self._database: sqlite3.Connection | None = None
         try:
             self._database = _open(path, schema) if path is not None else None
         except (sqlite3.Error, OSError) as error:
-            self._note(error)
+            self._set_error(error)
 
     def read(self, query: str, *arguments: object) -> Iterator[tuple[Any, ...]]:
-        """The rows of a query. There are no more once the record is closed."""
+        """Yield the rows of a query. Stops early if the database is closed or fails."""
         found: sqlite3.Cursor | None = None
         rows: list[tuple[Any, ...]] = []
         while found is None or rows:
             yield from rows
             try:
-                with self._using:
+                with self._lock:
                     if self._database is None:
                         return
                     found = found or self._database.execute(query, arguments)
-                    rows = found.fetchmany(_ROWS_AT_ONCE)
+                    rows = found.fetchmany(_FETCH_ROWS)
             except sqlite3.Error as error:
-                self._give_up(error)
+                self._handle_error(error)
                 return
 
     def write(self, *changes: tuple[str, Iterable[Sequence[object]]]) -> None:
-        """Run each statement for all its rows, all in one transaction."""
+        """Execute each statement once for each of its parameter rows, all in one transaction."""
         try:
-            with self._using:
+            with self._lock:
                 if self._database is not None:
                     with self._database:
                         for statement, rows in changes:
                             self._database.executemany(statement, rows)
         except sqlite3.Error as error:
-            self._give_up(error)
+            self._handle_error(error)
 
     def close(self) -> None:
         """Close the file. Idempotent."""
-        with self._using:
+        with self._lock:
             if self._database is not None:
                 self._database.close()
                 self._database = None
 
-    def _give_up(self, error: sqlite3.Error) -> None:
+    def _handle_error(self, error: sqlite3.Error) -> None:
         self.close()
-        if self._path is not None and _is_damage(error):
-            _remove(self._path)  # the next run makes it again
+        if self._path is not None and _is_corruption(error):
+            _remove(self._path)  # the next run recreates it
         else:
-            self._note(error)
+            self._set_error(error)
 
-    def _note(self, error: Exception) -> None:
+    def _set_error(self, error: Exception) -> None:
         why = error.strerror if isinstance(error, OSError) else str(error)
         self.trouble = f"{self._path}: {why}"
 
 
 def _open(path: Path, schema: str) -> sqlite3.Connection:
-    """Open or create the file. sqlite3.Error, OSError: it is locked, or there is no space or permission."""
+    """Open the database, creating it if it is missing and recreating it if it is corrupt.
+
+    Raises sqlite3.Error or OSError if it is locked, the disk is full, or permission is denied.
+    """
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     try:
         return _open_database(path, schema)
     except sqlite3.Error as error:
-        if not _is_damage(error):
+        if not _is_corruption(error):
             raise
     _remove(path)
     return _open_database(path, schema)
@@ -134,20 +139,20 @@ def _open_database(path: Path, schema: str) -> sqlite3.Connection:
     return database
 
 
-def _is_damage(error: Exception) -> bool:
-    """Whether the file itself is damaged, and not locked, out of reach or already closed."""
+def _is_corruption(error: Exception) -> bool:
+    """Return whether `error` means that the database is corrupt, as opposed to locked, inaccessible or closed."""
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 
 
 def _remove(path: Path) -> None:
-    """Delete a file with everything that belongs to it."""
+    """Delete a SQLite database together with its WAL and shared-memory files, ignoring errors."""
     for suffix in ("", "-wal", "-shm"):
         with contextlib.suppress(OSError):
             path.with_name(path.name + suffix).unlink()
 
 
-_UNWRITTEN_MAX = 1000  # rows; files whose rows are lost by a crash are read again
-_SEEN_SCHEMA = """
+_UNWRITTEN_MAX = 1000  # rows buffered in memory; if a crash loses them, their files are read again
+_STAT_CACHE_SCHEMA = """
 CREATE TABLE IF NOT EXISTS seen (
     name BLOB PRIMARY KEY, version INTEGER, device INTEGER, inode INTEGER, size INTEGER, mtime_ns INTEGER,
     ctime_ns INTEGER, first_ns INTEGER, settled INTEGER
@@ -157,7 +162,7 @@ _ROW = "SELECT version, device, inode, size, mtime_ns, ctime_ns, first_ns, settl
 
 
 class _Stamp(NamedTuple):
-    """The attributes that change with a file."""
+    """The `stat` fields that are compared to detect a change to a file."""
 
     device: int
     inode: int
@@ -166,105 +171,125 @@ class _Stamp(NamedTuple):
     ctime_ns: int
 
     @classmethod
-    def of(cls, facts: os.stat_result) -> _Stamp:
-        # SQLite has signed 64-bit integers; inode numbers and unusual dates may be larger.
-        numbers = (facts.st_dev, facts.st_ino, facts.st_size, facts.st_mtime_ns, facts.st_ctime_ns)
+    def of(cls, file_stat: os.stat_result) -> _Stamp:
+        # SQLite integers are signed 64-bit; inode numbers and unusual timestamps may be larger.
+        numbers = (file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns)
         return cls(*((number + 2**63) % 2**64 - 2**63 for number in numbers))
 
 
 class StatCache:
-    """The record of one cluster's files. Calls block briefly, may come from any thread, and never fail."""
+    """A cache that maps the `stat` results of local files to their stored versions, so that unchanged files are not
+    read.
+
+    Methods block briefly, are thread-safe, and never raise database errors.
+    """
 
     def __init__(self, cluster: str, path: Path | None = None) -> None:
-        """`path` None: the user's record. If it cannot be used, nothing is known or stored."""
+        """Open the cache for `cluster` at `path`, or at the user's default path. An unusable cache behaves as empty."""
         self._cluster = cluster.encode()
         self._lock = threading.Lock()
         self._unwritten: list[tuple[object, ...]] = []
         self._keeps_ctime: dict[int, bool] = {}  # device number → whether its file system stores the ctime
-        self._record = Record(path or usual_path(RECORD_NAME), _SEEN_SCHEMA)
+        self._state_file = Record(path or usual_path(RECORD_NAME), _STAT_CACHE_SCHEMA)
 
-    def known(self, key: str, path: str, facts: os.stat_result) -> KnownFile | None:
-        """Which version of `key` the file at `path` certainly is, if it has these attributes."""
-        device = facts.st_dev
+    def known(self, key: str, path: str, file_stat: os.stat_result) -> KnownFile | None:
+        """Return the record of the version of `key` that the file at `path` certainly matches, given its `stat` result.
+
+        Returns None if the cache has no trusted row with these attributes.
+        """
+        device = file_stat.st_dev
         if device not in self._keeps_ctime:
             self._keeps_ctime[device] = device not in devices_without_ctime(Path(path))
         row = self._row(key) if self._keeps_ctime[device] else None
-        is_same = row is not None and row[1:6] == _Stamp.of(facts) and row[7]
-        return KnownFile.of(key, row[0], facts) if row is not None and is_same else None
+        is_same = row is not None and row[1:6] == _Stamp.of(file_stat) and row[7]
+        return KnownFile.of(key, row[0], file_stat) if row is not None and is_same else None
 
-    def remember(self, key: str, version: int, facts: os.stat_result, began_ns: int) -> None:
-        """Store that this version has the content of the file, whose attributes did not change while it was read."""
-        stamp = _Stamp.of(facts)
+    def remember(self, key: str, version: int, file_stat: os.stat_result, began_ns: int) -> None:
+        """Record that a local file has the content of this version of `key`.
+
+        `began_ns` is the time at which reading the file began. Its attributes must not have changed while it was read.
+        """
+        stamp = _Stamp.of(file_stat)
         before = self._row(key)
-        # If the file system's clock is ahead of this machine's, the time since the first run counts instead.
+        # The file system's clock may be ahead of this machine's, so also count from when these attributes were first
+        # seen.
         first_ns = before[6] if before is not None and before[1:6] == stamp else began_ns
-        settled = began_ns - min(facts.st_ctime_ns, first_ns) >= SETTLE_S * 10**9
+        settled = began_ns - min(file_stat.st_ctime_ns, first_ns) >= SETTLE_S * 10**9
         with self._lock:
             self._unwritten.append((self._name(key), version, *stamp, first_ns, settled))
             if len(self._unwritten) >= _UNWRITTEN_MAX:
                 self._write()
 
     def close(self) -> None:
-        """Write the new rows and close the record."""
+        """Write the buffered rows and close the database."""
         with self._lock:
             self._write()
-            self._record.close()
+            self._state_file.close()
 
     def _name(self, key: str) -> bytes:
         return blake3(self._cluster + b"\0" + key.encode()).digest(16)
 
     def _row(self, key: str) -> tuple[int, ...] | None:
         with self._lock:
-            return next(self._record.read(_ROW, self._name(key)), None)
+            return next(self._state_file.read(_ROW, self._name(key)), None)
 
     def _write(self) -> None:
         rows, self._unwritten = self._unwritten, []
         if rows:
-            self._record.write(("INSERT OR REPLACE INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows))
+            self._state_file.write(("INSERT OR REPLACE INTO seen VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows))
 
 
-# Marks instead of a ctime:
-EXCLUDED_NS = -2  # as UNKNOWN_NS, since the file was excluded at the last run
-DOUBTED_NS = -3  # it is gone on one side, and nobody has confirmed yet that it was deleted
-STRANGE_NS = -4  # the same, and it was never on both sides
+# Markers that are stored in place of a ctime:
+EXCLUDED_NS = -2  # like UNKNOWN_NS, because the file was excluded at the last run
+DOUBTED_NS = -3  # the file is gone on one side, and the user has not confirmed its deletion yet
+STRANGE_NS = -4  # the same, for a file that was never on both sides
 
 
 class SyncBaseEntry(KnownFile):
-    """What `sync` knows of a file.
+    """The state of one file at the last sync.
 
-    `shared`: at the last `sync --both`, or run of a synced folder, both sides had it, so a side without it has removed
-    it. `version`: negative if the store has lost it (`lost_with`).
+    `shared` means that both sides had the file at the last `sync --both` or the last run of a synced folder, so a side
+    that lacks it now has removed it. `version` is negative if the cluster lost that version in a recovery (see
+    `after_rollback`).
     """
 
     __slots__ = ()
 
     def without_ctime(self) -> SyncBaseEntry:
-        """For a file whose ctime proves nothing."""
+        """Return a copy whose ctime is marked unknown, so that the file is read again. An existing marker is kept."""
         return self if self.ctime_ns < UNKNOWN_NS else self._replace(ctime_ns=UNKNOWN_NS)
 
     def unknown(self) -> SyncBaseEntry:
-        """For a file that may be any version, or none."""
+        """Return a copy for a file whose stored version is unknown. It also no longer counts as present on both
+        sides.
+        """
         return self.without_ctime()._replace(version=0, shared=False)
 
     def lost_with(self, numbers: VersionsLost) -> SyncBaseEntry:
-        """The store was restored to an earlier state: that it lacks this version was nobody's decision."""
+        """Return the entry to use when the cluster was restored to an earlier state and has lost this version.
+
+        The loss must not be mistaken for a deliberate removal. The negative version encodes the last version that
+        survived, for `is_newer_than`.
+        """
         return self.unknown()._replace(version=-numbers.kept - 1 if numbers.kept else 0)
 
     def is_newer(self, entry: KeyEntry) -> bool:
-        """Whether the store has lost this version, and still has an older one."""
+        """Return whether the cluster lost this version in a recovery, and `entry` is an older version that survived."""
         return entry.version < -self.version
 
     def is_of_another(self, entry: KeyEntry | None) -> bool:
-        """Whether the store has given the version's number to another content, as far as its size tells.
+        """Return whether `entry` has this version number but a different size, which shows that the number was reused.
 
-        After a recovery, nodes of releases before 0.8.0 give numbers out again.
+        After a recovery, nodes of releases before 0.8.0 assign version numbers a second time.
         """
         return entry is not None and self.version == entry.version and self.size != entry.size
 
     def if_stored(self, before: SyncBaseEntry | None, entry: KeyEntry | None) -> SyncBaseEntry | None:
-        """What is known of a file that was sent like this, if its answer was lost. `before`: what was known.
+        """Work out the sync base entry for an upload whose response was lost. `self` describes the file as it was sent.
 
-        None: there is another version, which may have followed this one; the history of the key tells.
+        `before` is the entry from before the upload, and `entry` is the current version in the cluster. Returns
+        `before` if the upload did not take effect, and an entry for the new version if it did. Returns None if some
+        other version is current; only the key's history can then show whether the upload succeeded.
         """
         if entry is None or (before is not None and before.version == entry.version):
             return before
@@ -273,17 +298,17 @@ class SyncBaseEntry(KnownFile):
 
     @property
     def was_excluded(self) -> bool:
-        """Whether the file was excluded at the last run, so that it may have gone to save space."""
+        """Whether the file was excluded at the last run, so that the user may have deleted it only to save space."""
         return self.ctime_ns == EXCLUDED_NS
 
     @property
     def was_doubted(self) -> bool:
-        """Whether the file was already gone on one side at the last run, which asked about it."""
+        """Whether the file was already missing on one side at the last run, and its deletion awaits confirmation."""
         return self.ctime_ns in (DOUBTED_NS, STRANGE_NS)
 
 
 _FOLDER = "sync"
-_SCHEMA = """
+_SYNC_BASE_SCHEMA = """
 CREATE TABLE IF NOT EXISTS mounts (path BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS sent (key BLOB PRIMARY KEY, size INTEGER, mtime_ns INTEGER, mode INTEGER) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS agreed (
@@ -295,125 +320,141 @@ _BELOW = "WHERE key = ? OR key > ? AND key < ? ORDER BY key"
 
 
 class SyncBase:
-    """The common state of one pair. Calls block, and never fail: without a usable file, nothing is known."""
+    """The database of the state that a local directory and its key prefix had in common at the last sync.
+
+    Methods do blocking I/O and never raise database errors: an unusable database behaves as empty.
+    """
 
     def __init__(
         self, cluster: str, folder: Path, key: str, *, lost: Sequence[VersionsLost] = (), path: Path | None = None
     ) -> None:
-        """`lost`: what the cluster's status says of them. `path`: another place for the file."""
+        """Open the sync base for the directory `folder` and the key prefix `key` of `cluster`.
+
+        `lost` are the ranges of versions that the cluster lost in recoveries (`NodeStatus.versions_lost`). `path`
+        overrides the default location of the database.
+        """
         self._lost = lost
-        self._record = Record(path or _usual_path(cluster, folder, key), _SCHEMA)
+        self._state_file = Record(path or _sync_base_path(cluster, folder, key), _SYNC_BASE_SCHEMA)
 
     def below(self, key: str) -> Rows:
-        """The rows of `key` and of everything below it. Write nothing before all were read."""
-        return Rows(self._record.read(f"{_ROWS} {_BELOW}", *_range(key)), self._lost)
+        """Return a cursor over the entries of `key` and all keys below it. Do not write until it has been read to the
+        end.
+        """
+        return Rows(self._state_file.read(f"{_ROWS} {_BELOW}", *_range(key)), self._lost)
 
     def send(self, files: Iterable[Found]) -> None:
-        """Remember files until it is known whether they were stored: the answer may be lost, and a file be changed
-        before the next run.
+        """Record files that are about to be uploaded, until the outcome of each upload is known.
+
+        If the response is lost and the file changes again, the next run can then still recognise its own upload.
         """
         rows = ((one.key.encode(), one.facts.st_size, mtime_of(one.facts), one.facts.st_mode) for one in files)
-        self._record.write(("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", rows))
+        self._state_file.write(("INSERT OR REPLACE INTO sent VALUES (?, ?, ?, ?)", rows))
 
     def sent(self, key: str) -> dict[str, SyncBaseEntry]:
-        """What may have been stored at `key` and below it, without versions."""
-        rows = self._record.read(f"SELECT key, size, mtime_ns, mode FROM sent {_BELOW}", *_range(key))
+        """Return the uploads at or below `key` whose outcome was never recorded. Their entries have version 0."""
+        rows = self._state_file.read(f"SELECT key, size, mtime_ns, mode FROM sent {_BELOW}", *_range(key))
         return {
             name.decode(): SyncBaseEntry(0, size, mtime, UNKNOWN_NS, mode, shared=True)
             for name, size, mtime, mode in rows
         }
 
-    def write(self, agreed: Mapping[str, SyncBaseEntry], forgotten: Iterable[str] = ()) -> None:
-        """Replace the rows of some keys, and delete others."""
-        gone = [(key.encode(),) for key in forgotten]
-        self._record.write(
-            ("DELETE FROM sent WHERE key = ?", chain(gone, ((key.encode(),) for key in agreed))),
+    def write(self, entries: Mapping[str, SyncBaseEntry], deleted_keys: Iterable[str] = ()) -> None:
+        """Save `entries` and delete the entries of `deleted_keys` in one transaction. Clear pending uploads of both."""
+        gone = [(key.encode(),) for key in deleted_keys]
+        self._state_file.write(
+            ("DELETE FROM sent WHERE key = ?", chain(gone, ((key.encode(),) for key in entries))),
             ("DELETE FROM agreed WHERE key = ?", gone),
             (
                 "INSERT OR REPLACE INTO agreed VALUES (?, ?, ?, ?, ?, ?)",
                 (
                     (key.encode(), row.version if row.shared else -abs(row.version), *row[1:5])
-                    for key, row in agreed.items()
+                    for key, row in entries.items()
                 ),
             ),
         )
 
     def begin_anew(self) -> None:
-        """Let nothing count as removed that only one side has: it may have gone while nobody kept the two the same."""
+        """Mark every entry as not shared by both sides, and clear the recorded mounts and pending uploads.
+
+        A file that disappeared from one side while the folder was not being synced is then copied back instead of
+        removed.
+        """
         changes = "UPDATE agreed SET version = -abs(version)", "DELETE FROM mounts", "DELETE FROM sent"
-        self._record.write(*((change, [()]) for change in changes))
+        self._state_file.write(*((change, [()]) for change in changes))
 
     def mounts(self) -> set[Path]:
-        """Where the folder had file systems at the last run."""
-        return {Path(os.fsdecode(path)) for (path,) in self._record.read("SELECT path FROM mounts")}
+        """Return the mount points that the synced directory spanned at the last run."""
+        return {Path(os.fsdecode(path)) for (path,) in self._state_file.read("SELECT path FROM mounts")}
 
     def write_mounts(self, mounts: Collection[Path]) -> None:
-        """Replace them."""
+        """Replace the recorded mount points of the synced directory."""
         if set(mounts) != self.mounts():
-            self._record.write(
+            self._state_file.write(
                 ("DELETE FROM mounts", [()]),
                 ("INSERT INTO mounts VALUES (?)", [(os.fsencode(path),) for path in mounts]),
             )
 
     def files(self) -> int:
-        """The number of known files."""
-        return sum(count for (count,) in self._record.read("SELECT count(*) FROM agreed WHERE size"))
+        """Return the number of non-empty files in the sync base."""
+        return sum(count for (count,) in self._state_file.read("SELECT count(*) FROM agreed WHERE size"))
 
     def close(self) -> str:
-        """Close the file. Idempotent. Returns what follows if it could not be written, with advice; else nothing."""
-        self._record.close()
-        if not self._record.trouble:
+        """Close the database. Return a warning for the user if it could not be used, otherwise "". Idempotent."""
+        self._state_file.close()
+        if not self._state_file.trouble:
             return ""
-        fact = "files that were deleted on one side come back, since dfs cannot remember what both sides had"
-        return advised(f"{fact}: {self._record.trouble}", WRITABLE())
+        warning = "files deleted on one side will come back, because dfs cannot save the sync state"
+        return advised(f"{warning}: {self._state_file.trouble}", WRITABLE())
 
 
 class Rows:
-    """Rows that are read in the order of their keys."""
+    """A forward-only cursor over the entries of a sync base, in key order."""
 
     def __init__(self, rows: Iterator[tuple[Any, ...]], lost: Sequence[VersionsLost]) -> None:
         self._rows, self._lost = rows, lost
         self._next: tuple[str, SyncBaseEntry] | None = None
-        self._passed: dict[str, SyncBaseEntry] = {}  # rows that nobody asked for
-        self._step()
+        self._skipped: dict[str, SyncBaseEntry] = {}  # rows that were skipped because `at` was not called for them
+        self._advance()
 
-    def _step(self) -> None:
+    def _advance(self) -> None:
         row = next(self._rows, None)
         if row is None:
             self._next = None
             return
-        agreed = SyncBaseEntry._make((abs(row[1]), *row[2:], row[1] > 0))
+        entry = SyncBaseEntry._make((abs(row[1]), *row[2:], row[1] > 0))
         for numbers in self._lost:
-            if numbers.first <= agreed.version <= numbers.last:
-                agreed = agreed.lost_with(numbers)
+            if numbers.first <= entry.version <= numbers.last:
+                entry = entry.lost_with(numbers)
                 break
-        self._next = row[0].decode(), agreed
+        self._next = row[0].decode(), entry
 
     def at(self, key: str) -> SyncBaseEntry | None:
-        """The row of `key`. Keys must be requested in ascending order."""
+        """Return the entry of `key`, or None if there is none. Keys must be requested in ascending order."""
         while self._next is not None and self._next[0] < key:
-            self._passed[self._next[0]] = self._next[1]
-            self._step()
+            self._skipped[self._next[0]] = self._next[1]
+            self._advance()
         if self._next is None or self._next[0] != key:
             return None
         found = self._next[1]
-        self._step()
+        self._advance()
         return found
 
     def finish(self) -> dict[str, SyncBaseEntry]:
-        """The rows that nobody asked for: both sides have removed these files, or they were not compared."""
+        """Return all entries that `at` was never called for: their files are gone on both sides or were not
+        compared.
+        """
         while self._next is not None:
-            self._passed[self._next[0]] = self._next[1]
-            self._step()
-        return self._passed
+            self._skipped[self._next[0]] = self._next[1]
+            self._advance()
+        return self._skipped
 
 
 def _range(key: str) -> tuple[bytes, bytes, bytes]:
-    """The values of _BELOW."""
+    """Return the query parameters for _BELOW, which select `key` and all keys below it."""
     name = key.encode()
     return name, name + b"/", name + b"0"
 
 
-def _usual_path(cluster: str, folder: Path, key: str) -> Path | None:
+def _sync_base_path(cluster: str, folder: Path, key: str) -> Path | None:
     named = b"\0".join((cluster.encode(), os.fsencode(os.path.realpath(folder)), key.encode()))
     return usual_path(_FOLDER, blake3(named).hexdigest()[:32], AGREED_NAME)

@@ -1,7 +1,7 @@
-"""Storing folders, and many files under given keys.
+"""Upload directory trees and other large sets of files, skipping files that are unchanged.
 
-An error that concerns one file (unreadable, changed, an invalid name) is reported as a `Problem`, and the others
-continue. An error that concerns all (no majority, no node, full disks) ends the run.
+An error that affects one file (unreadable, changed while being read, invalid name) is reported as a `Problem`, and the
+other files continue. An error that affects all files (no majority, no node, full disks) ends the run.
 """
 
 from __future__ import annotations
@@ -60,33 +60,35 @@ if TYPE_CHECKING:
     from dfs_core.client.folders.state_db import StatCache
 
 KEEPS_LINKS = (0, 2)  # the first release whose nodes store the file type
-COLLECTS = (0, 8)  # … whose nodes join stores that wait at the same time and want equally many copies
-WAITS_FOR_PEERS = (0, 2)  # the first release whose nodes wait for peers that were just lost
-PEERS_BACK_S = 2.0  # time for such peers to return
-ROUNDS_MAX = 3  # looks at a folder, if files are renamed meanwhile
+COLLECTS = (0, 8)  # the first release whose nodes batch concurrent uploads with the same `min_copies`
+WAITS_FOR_PEERS = (0, 2)  # the first release whose nodes wait for peers that have just disconnected
+PEERS_BACK_S = 2.0  # with an older node, the client waits this long for such peers
+ROUNDS_MAX = 3  # passes over a directory, if files are renamed during the upload
 
 
 class StoreWatcher(Protocol):
-    """Called in the event loop with the results of `store_roots`; must not block.
+    """Callbacks that receive the results of `store_roots`. They run in the event loop and must not block.
 
-    Three more methods are optional: `noted(path, text)` for remarks about a stored file, `left_out(path)` for data of
-    dfs itself, which is never stored, and `stored_folder(found, outcome)` for the entry of a folder.
+    Three more methods are optional: `noted(path, text)` receives remarks about an uploaded file, `left_out(path)`
+    reports dfs's own data, which is never uploaded, and `stored_folder(found, outcome)` reports an uploaded folder
+    entry (the key that represents a directory).
     """
 
     def stored(self, found: Found, outcome: FileStored) -> None: ...
     def unchanged(self, found: Found, entry: KeyEntry) -> None: ...
     def failed(self, problem: Problem) -> None: ...
     def moved(self, count: int) -> None:
-        """`count` more bytes were sent or skipped."""
+        """Report that `count` more bytes were sent or skipped."""
         ...
 
 
-def _tell(watcher: StoreWatcher, method: str, *facts: object) -> None:
-    """Call an optional method."""
-    getattr(watcher, method, lambda *_: None)(*facts)
+def _call_optional(watcher: StoreWatcher, method: str, *arguments: object) -> None:
+    """Call the method named `method` on `watcher`, if it has one."""
+    getattr(watcher, method, lambda *_: None)(*arguments)
 
 
-# Entered with the size of a file, or of a group of small ones, before it is stored. Lets other stores go first.
+# A context manager that is entered with the size of a file, or of a batch of small files, before the upload. The caller
+# can use it to let other uploads go first.
 Turn = Callable[[int], contextlib.AbstractAsyncContextManager[None]]
 
 
@@ -103,44 +105,50 @@ async def store_roots(
     keep_links: bool = False,
     excluded: Excluded | None = None,
 ) -> None:
-    """Store every file of `roots`, several at once. In folders, unchanged files are skipped; named files are always
-    stored.
+    """Upload every file of `roots`, several at a time.
 
-    `keep_links`: store symbolic links as links. `excluded`: files in folders that are not stored, besides those that a
-    `.dfsignore` names (`client.excluding`). When this returns, each file was reported to `watcher` as stored,
-    unchanged or failed. After a cancellation, exactly the files reported as stored are stored. Raises errors that
-    concern all files, such as NoMajority, NotEnoughCopies or a lost node.
+    Unchanged files inside directories are skipped; a root that is itself a file is always uploaded. With `keep_links`,
+    symlinks are stored as symlinks instead of being followed. `excluded` selects files inside directories to skip, in
+    addition to those that a `.dfsignore` file names.
+
+    Each file is reported to `watcher` as stored, unchanged or failed. After a cancellation, exactly the files reported
+    as stored are stored. Raises errors that affect all files, such as NoMajority, NotEnoughCopies or the loss of the
+    node.
     """
     version = await lasting(client.node_version)
     if keep_links and release_of(version) < KEEPS_LINKS:
-        raise InvalidInput(f"the node runs dfs {version}, which cannot keep links: upgrade it first")
+        raise InvalidInput(f"the node runs dfs {version}, which cannot store symlinks: upgrade it first")
     how = Walked(keep_links, folders=True, excluded=excluded or Excluded())
     named = several(roots, Root)
-    told, gone = _Told(watcher), list[str]()
-    how = how._replace(gone=gone.append)
-    async with remembering(client, is_needed=any(root.folder for root in named)) as seen:
+    dedup_watcher, vanished = _DedupWatcher(watcher), list[str]()
+    how = how._replace(gone=vanished.append)
+    async with remembering(client, is_needed=any(root.folder for root in named)) as stat_cache:
         for _ in range(ROUNDS_MAX):
-            comparing = ChangeScanner(client, told, seen)
-            storing = FolderUploader(client, told, STORE, min_copies=min_copies, seen=seen, gone=gone.append)
-            await storing.run(comparing.roots(named, how))
-            # What is gone may have another name now, which the walk had passed already.
-            named = [root for root in named if any(f"{path}/".startswith(f"{root.path.rstrip('/')}/") for path in gone)]
+            scanner = ChangeScanner(client, dedup_watcher, stat_cache)
+            uploader = FolderUploader(
+                client, dedup_watcher, STORE, min_copies=min_copies, seen=stat_cache, gone=vanished.append
+            )
+            await uploader.run(scanner.roots(named, how))
+            # A vanished file may have been renamed to a path that the walk had already passed, so walk its root again.
+            named = [
+                root for root in named if any(f"{path}/".startswith(f"{root.path.rstrip('/')}/") for path in vanished)
+            ]
             if not named:
                 break
-            told.again = True
-            gone.clear()
+            dedup_watcher.is_repeat = True
+            vanished.clear()
 
 
-class _Told:
-    """Passes the results of several looks at the same files on, each once."""
+class _DedupWatcher:
+    """Wraps a `StoreWatcher` so that repeated passes over the same files do not report the same result twice."""
 
     def __init__(self, watcher: StoreWatcher) -> None:
         self._watcher, self._failed = watcher, set[str]()
-        self.again = False
+        self.is_repeat = False
         self.stored, self.moved = watcher.stored, watcher.moved
 
     def unchanged(self, found: Found, entry: KeyEntry) -> None:
-        if not self.again:
+        if not self.is_repeat:
             self._watcher.unchanged(found, entry)
 
     def failed(self, problem: Problem) -> None:
@@ -149,33 +157,36 @@ class _Told:
             self._watcher.failed(problem)
 
     def left_out(self, path: str) -> None:
-        if not self.again:
-            _tell(self._watcher, "left_out", path)
+        if not self.is_repeat:
+            _call_optional(self._watcher, "left_out", path)
 
     def noted(self, path: str, text: str) -> None:
-        _tell(self._watcher, "noted", path, text)
+        _call_optional(self._watcher, "noted", path, text)
 
     def stored_folder(self, found: Found, outcome: FileStored) -> None:
-        _tell(self._watcher, "stored_folder", found, outcome)
+        _call_optional(self._watcher, "stored_folder", found, outcome)
 
 
 @contextlib.asynccontextmanager
 async def remembering(client: Client, *, is_needed: bool) -> AsyncIterator[StatCache | None]:
-    """The record of stored files. Using it takes longer than storing a small file."""
+    """Open the stat cache of the client's cluster for the duration of the block, or yield None if it is not needed.
+
+    Callers skip it for single files, because opening it takes longer than uploading a small file.
+    """
     if not is_needed:
         yield None
         return
     from dfs_core.client.folders.state_db import StatCache  # imported here, since other calls need no SQLite
 
-    seen = await asyncio.to_thread(StatCache, (await lasting(client.status)).cluster)
+    stat_cache = await asyncio.to_thread(StatCache, (await lasting(client.status)).cluster)
     try:
-        yield seen
+        yield stat_cache
     finally:
-        await asyncio.to_thread(seen.close)
+        await asyncio.to_thread(stat_cache.close)
 
 
 class UploadCandidate(NamedTuple):
-    """A file, the current version of its key, and whether it is that version: then it is not stored."""
+    """A local file that may need uploading, with the current version of its key and how surely the two match."""
 
     found: Found
     entry: KeyEntry | None
@@ -183,34 +194,34 @@ class UploadCandidate(NamedTuple):
 
 
 class ChangeScanner:
-    """Finds out which files must be stored."""
+    """Compares local files with their stored versions by attributes, to find those that need uploading."""
 
-    def __init__(self, client: Client, watcher: StoreWatcher, seen: StatCache | None) -> None:
-        self._client, self._watcher, self._seen = client, watcher, seen
+    def __init__(self, client: Client, watcher: StoreWatcher, stat_cache: StatCache | None) -> None:
+        self._client, self._watcher, self._stat_cache = client, watcher, stat_cache
 
     async def roots(self, roots: Sequence[Root], how: Walked) -> AsyncIterator[UploadCandidate]:
-        """The files of all roots."""
+        """Walk all roots and yield an upload candidate for each file."""
         left_out: list[str] = []
         how = how._replace(left_out=left_out.append)
         for root in roots:
             if root.folder:
-                there, exists = await in_store(self._client, root, roots)
-                spelling = NameMapper(there, partial(listed, self._client)) if exists else None
-                files = self.beside(f"{there.key}/", walk(there, how), spelling)
+                resolved, exists = await in_store(self._client, root, roots)
+                name_mapper = NameMapper(resolved, partial(listed, self._client)) if exists else None
+                files = self.beside(f"{resolved.key}/", walk(resolved, how), name_mapper)
             else:
                 files = self.all_of(walk(root, how))
-            async for wanted in files:
-                yield wanted
+            async for candidate in files:
+                yield candidate
             if root.path in left_out:
-                text = "holds data of dfs itself; not stored"
+                text = "contains dfs's own data; not stored"
                 self._watcher.failed(Problem(root.path, FileUnusable(root.path, text)))
                 left_out.remove(root.path)
             for path in left_out:
-                _tell(self._watcher, "left_out", path)
+                _call_optional(self._watcher, "left_out", path)
             left_out.clear()
 
     async def all_of(self, files: Iterator[Found | Problem]) -> AsyncIterator[UploadCandidate]:
-        """Files that are stored in any case."""
+        """Yield each file as a candidate that must be uploaded, without comparing it with the cluster."""
         for item in await asyncio.to_thread(list, files):
             if isinstance(item, Problem):
                 self._watcher.failed(item)
@@ -218,48 +229,53 @@ class ChangeScanner:
                 yield UploadCandidate(item, None)
 
     async def beside(
-        self, prefix: str, files: Iterator[Found | Problem], spelling: NameMapper | None = None
+        self, prefix: str, files: Iterator[Found | Problem], name_mapper: NameMapper | None = None
     ) -> AsyncIterator[UploadCandidate]:
-        """The files beside the keys that begin with `prefix`."""
+        """Compare `files`, which are sorted by key, with the keys that begin with `prefix`, and yield upload
+        candidates.
+        """
         lost = await unreadable_below(self._client, prefix)
 
-        def judge(pair: Pair) -> UploadCandidate | None:
+        def classify(pair: Pair) -> UploadCandidate | None:
             assert pair.found is not None
-            if pair.entry is None and spelling is not None and spelling.may_differ(pair.key):
+            if pair.entry is None and name_mapper is not None and name_mapper.may_differ(pair.key):
                 return UploadCandidate(pair.found, None)
-            # A key that no leader confirms does not prove that a file is stored.
-            return self._compared(pair.found, pair.entry if scan.confirmed else None, lost)
+            # A listing that no leader has confirmed does not prove that the file is stored.
+            return self._compare(pair.found, pair.entry if scan.confirmed else None, lost)
 
-        scan = FolderScan(self._client, prefix, files, judge, hashes=True)
+        scan = FolderScan(self._client, prefix, files, classify, hashes=True)
         async for batch in scan:
             while scan.problems:
                 self._watcher.failed(scan.problems.pop(0))
-            for wanted in batch:
-                found, entry, _ = wanted
-                if entry is None and spelling is not None and spelling.may_differ(found.key):
-                    key, entry = await spelling.find(found.key)
-                    again = await asyncio.to_thread(self._compared, found._replace(key=key), entry, lost)
+            for candidate in batch:
+                found, entry, _ = candidate
+                if entry is None and name_mapper is not None and name_mapper.may_differ(found.key):
+                    key, entry = await name_mapper.find(found.key)
+                    again = await asyncio.to_thread(self._compare, found._replace(key=key), entry, lost)
                     if again is not None:
                         yield again
                 else:
-                    yield wanted
+                    yield candidate
         for problem in scan.problems:
             self._watcher.failed(problem)
 
-    def _compared(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate | None:
-        """None: a folder that its files alone restore, or whose entry is right. Blocks."""
+    def _compare(self, found: Found, entry: KeyEntry | None, lost: frozenset[str]) -> UploadCandidate | None:
+        """Compare a local file with its stored version by attributes, and return its upload candidate.
+
+        Returns None for a directory that needs no folder entry, or whose entry is up to date. Does blocking I/O.
+        """
         if is_folder_key(found.key):
             is_right = has_attributes(found, entry) if entry is not None else not needs_entry(found)
             return None if is_right else UploadCandidate(found, entry)
-        if entry is None or found.key in lost:  # storing it again restores its content
+        if entry is None or found.key in lost:  # uploading the file again repairs unreadable content
             return UploadCandidate(found, entry)
-        known = None if self._seen is None else self._seen.known(found.key, found.path, found.facts)
+        known = None if self._stat_cache is None else self._stat_cache.known(found.key, found.path, found.facts)
         same = compare(found, entry, known) if has_attributes(found, entry, known) else Same.NO
         return UploadCandidate(found, entry, same)
 
 
 class FolderUploader:
-    """Stores files, several at once, small ones in groups if the node takes these."""
+    """Uploads files concurrently, and sends small files in batches if the node supports that."""
 
     def __init__(
         self,
@@ -272,153 +288,165 @@ class FolderUploader:
         seen: StatCache | None = None,
         gone: Callable[[str], None] = lambda path: None,
     ) -> None:
-        """`seen`: gets what was stored or read. `gone`: is called with each file that was removed or renamed."""
-        self._client, self._watcher, self._policy, self._gone = client, watcher, policy, gone
-        self._min_copies, self._turn, self._seen = min_copies, turn, seen
-        self._groups = asyncio.Semaphore(GROUPS_IN_FLIGHT)
-        self._large = asyncio.Semaphore(LARGE_IN_FLIGHT)
-        self._waits = False  # whether the node itself waits for its peers
-        self._grouped_bytes_max = 0
+        """`stat_cache` records each file that was uploaded or found unchanged by reading it.
+
+        `on_vanished` is called with the path of each file that was deleted or renamed before it could be uploaded.
+        """
+        self._client, self._watcher, self._policy, self._on_vanished = client, watcher, policy, gone
+        self._min_copies, self._turn, self._stat_cache = min_copies, turn, seen
+        self._batch_slots = asyncio.Semaphore(GROUPS_IN_FLIGHT)
+        self._large_file_slots = asyncio.Semaphore(LARGE_IN_FLIGHT)
+        self._node_waits_for_peers = False  # whether the node itself waits for its peers
+        self._batched_file_bytes_max = 0
 
     async def run(self, files: AsyncIterator[UploadCandidate]) -> None:
-        """Store the files that differ from their versions, and report each. Raises errors that concern all."""
+        """Upload the files that differ from their stored versions, and report each file to the watcher.
+
+        Raises errors that affect all files, such as NoMajority.
+        """
         release = release_of(await lasting(self._client.node_version))
-        self._waits = release >= WAITS_FOR_PEERS
-        self._grouped_bytes_max = await lasting(self._client.grouped_bytes_max)
+        self._node_waits_for_peers = release >= WAITS_FOR_PEERS
+        self._batched_file_bytes_max = await lasting(self._client.grouped_bytes_max)
         if release >= (COLLECTS if self._min_copies else TAKES_GROUPS):
             different = self._different(files)
-            groups = grouped(different, self._may_group, lambda wanted: wanted.found.facts.st_size, first=FIRST_FILES)
-            await in_flight(groups, self._store_each if self._min_copies else self._store_group)
+            batches = grouped(
+                different, self._can_batch, lambda candidate: candidate.found.facts.st_size, first=FIRST_FILES
+            )
+            await in_flight(batches, self._store_each if self._min_copies else self._store_batch)
         else:
             await in_flight(self._different(files), self._store)
 
     async def _different(self, files: AsyncIterator[UploadCandidate]) -> AsyncIterator[UploadCandidate]:
-        async for wanted in files:
-            if wanted.same is Same.SURE and wanted.entry is not None:
-                self._pass_over(wanted.found, wanted.entry)
+        async for candidate in files:
+            if candidate.same is Same.SURE and candidate.entry is not None:
+                self._skip_unchanged(candidate.found, candidate.entry)
             else:
-                yield wanted
+                yield candidate
 
-    def _may_group(self, wanted: UploadCandidate) -> bool:
-        """Whether the file can be compared and stored together with others."""
-        found, entry, same = wanted
+    def _can_batch(self, candidate: UploadCandidate) -> bool:
+        """Return whether the file can go into a batch: a small regular file whose comparison needs no further
+        request.
+        """
+        found, entry, same = candidate
         return (
             stat.S_ISREG(found.facts.st_mode)
-            and found.facts.st_size <= self._grouped_bytes_max
+            and found.facts.st_size <= self._batched_file_bytes_max
             and (same is Same.NO or (entry is not None and bool(entry.hash)))
         )
 
     def _expected(self, entry: KeyEntry | None) -> int:
-        """The version that a file may replace; -1: any."""
+        """Return the version that the upload expects to replace: 0 for a new key, or -1 for an unconditional upload."""
         return -1 if not self._policy.expects else entry.version if entry is not None else 0
 
-    def _pass_over(self, found: Found, entry: KeyEntry) -> None:
+    def _skip_unchanged(self, found: Found, entry: KeyEntry) -> None:
         self._watcher.moved(found.facts.st_size)
         self._watcher.unchanged(found, entry)
 
-    async def _store(self, wanted: UploadCandidate) -> None:
-        """Store one file, unless it turns out to be unchanged."""
-        found, entry, same = wanted
+    async def _store(self, candidate: UploadCandidate) -> None:
+        """Upload one file, unless reading it shows that it is unchanged."""
+        found, entry, same = candidate
         large = found.facts.st_size > LARGE_BYTES
         try:
-            async with self._turn(found.facts.st_size), self._large if large else contextlib.nullcontext():
+            async with self._turn(found.facts.st_size), self._large_file_slots if large else contextlib.nullcontext():
                 if is_folder_key(found.key):
                     await self._store_folder(found, entry)
-                elif same is Same.LIKELY and entry is not None and await self._is_content_of(found, entry):
-                    self._pass_over(found, entry)
+                elif same is Same.LIKELY and entry is not None and await self._has_stored_content(found, entry):
+                    self._skip_unchanged(found, entry)
                 else:
                     await self._store_file(found, self._expected(entry))
         except OF_ONE_FILE as error:
             ignores = self._policy.gone is Gone.IGNORE and isinstance(error, FileUnusable)
             if ignores and await asyncio.to_thread(_was_deleted, found):
-                self._watcher.moved(found.facts.st_size)  # nothing is left to do
-                self._gone(found.path)
+                self._watcher.moved(found.facts.st_size)  # count the file as done
+                self._on_vanished(found.path)
             else:
                 self._watcher.failed(Problem(found.path, error, found.key))
 
-    async def _store_each(self, group: Sequence[UploadCandidate]) -> None:
-        """Store files at the same time. The node makes one group of them, and each with the copies that it wants."""
-        async with self._groups if len(group) > 1 else contextlib.nullcontext():
-            await in_flight(each(group), self._store, GROUP_FILES)
+    async def _store_each(self, batch: Sequence[UploadCandidate]) -> None:
+        """Upload small files concurrently in separate requests, which can carry `min_copies`. The node batches them."""
+        async with self._batch_slots if len(batch) > 1 else contextlib.nullcontext():
+            await in_flight(each(batch), self._store, GROUP_FILES)
 
-    async def _store_group(self, group: Sequence[UploadCandidate]) -> None:
-        """Store files together. Those that have grown or were changed meanwhile are stored alone."""
-        if len(group) == 1:
-            await self._store(group[0])
+    async def _store_batch(self, batch: Sequence[UploadCandidate]) -> None:
+        """Upload small files in one request. Files that grew or changed while being read are uploaded separately."""
+        if len(batch) == 1:
+            await self._store(batch[0])
             return
-        async with self._turn(sum(wanted.found.facts.st_size for wanted in group)), self._groups:
-            opened = await asyncio.to_thread(_read_whole, [wanted.found for wanted in group], self._grouped_bytes_max)
+        async with self._turn(sum(candidate.found.facts.st_size for candidate in batch)), self._batch_slots:
+            opened = await asyncio.to_thread(
+                _read_whole, [candidate.found for candidate in batch], self._batched_file_bytes_max
+            )
             new: list[tuple[UploadCandidate, FileSource]] = []
-            for wanted, source in zip(group, opened, strict=True):
+            for candidate, source in zip(batch, opened, strict=True):
                 if source is None:
                     continue
                 if (
-                    wanted.same is Same.LIKELY
-                    and wanted.entry is not None
-                    and source.content_hash() == wanted.entry.hash
+                    candidate.same is Same.LIKELY
+                    and candidate.entry is not None
+                    and source.content_hash() == candidate.entry.hash
                 ):
-                    self._remember(wanted.found, wanted.entry.version, source)
-                    self._pass_over(wanted.found, wanted.entry)
+                    self._remember(candidate.found, candidate.entry.version, source)
+                    self._skip_unchanged(candidate.found, candidate.entry)
                 else:
-                    new.append((wanted, source))
-            outcomes = await self._store_together(new) if new else []
-        await self._tell_stored(new, outcomes)
-        for wanted, source in zip(group, opened, strict=True):
+                    new.append((candidate, source))
+            outcomes = await self._send_batch(new) if new else []
+        await self._report_stored(new, outcomes)
+        for candidate, source in zip(batch, opened, strict=True):
             if source is None:
-                await self._store(wanted)
+                await self._store(candidate)
 
-    async def _store_together(
-        self, ready: Sequence[tuple[UploadCandidate, FileSource]]
-    ) -> Sequence[FileStored | DfsError]:
+    async def _send_batch(self, ready: Sequence[tuple[UploadCandidate, FileSource]]) -> Sequence[FileStored | DfsError]:
         files = [
             SmallFile(
-                wanted.found.key,
+                candidate.found.key,
                 new_store_id(),
                 source.mtime_ns,
                 source.mode,
                 source.first,
-                self._expected(wanted.entry),
+                self._expected(candidate.entry),
             )
-            for wanted, source in ready
+            for candidate, source in ready
         ]
         return await self._client.store_files(files)
 
-    async def _tell_stored(
+    async def _report_stored(
         self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
     ) -> None:
         await asyncio.to_thread(self._remember_stored, ready, outcomes)
-        for (wanted, source), outcome in zip(ready, outcomes, strict=True):
+        for (candidate, source), outcome in zip(ready, outcomes, strict=True):
             if isinstance(outcome, DfsError):
-                self._watcher.failed(Problem(wanted.found.path, outcome, wanted.found.key))
+                self._watcher.failed(Problem(candidate.found.path, outcome, candidate.found.key))
             else:
                 self._watcher.moved(source.size)
-                self._watcher.stored(wanted.found, outcome)
+                self._watcher.stored(candidate.found, outcome)
 
     def _remember_stored(
         self, ready: Sequence[tuple[UploadCandidate, FileSource]], outcomes: Sequence[FileStored | DfsError]
     ) -> None:
-        for (wanted, source), outcome in zip(ready, outcomes, strict=True):
+        for (candidate, source), outcome in zip(ready, outcomes, strict=True):
             if isinstance(outcome, FileStored):
-                self._remember(wanted.found, outcome.version, source)
+                self._remember(candidate.found, outcome.version, source)
 
     async def _store_folder(self, found: Found, entry: KeyEntry | None) -> None:
-        """Store an entry for a folder if its files alone would not restore it."""
+        """Upload the folder entry of a directory. A new entry is made only if it is empty or has unusual
+        permissions.
+        """
         if entry is None and not await asyncio.to_thread(needs_entry, found):
             return
         mode, mtime_ns = stored_mode(found.facts.st_mode), mtime_of(found.facts)
         outcome = await self._client.store(found.key, b"", mode=mode, mtime_ns=mtime_ns, expects=self._expected(entry))
-        _tell(self._watcher, "stored_folder", found, outcome)
+        _call_optional(self._watcher, "stored_folder", found, outcome)
 
-    async def _is_content_of(self, found: Found, entry: KeyEntry) -> bool:
-        """Read a file and compare it with the stored version."""
+    async def _has_stored_content(self, found: Found, entry: KeyEntry) -> bool:
+        """Read a local file and return whether it has the content of the stored version `entry`."""
         try:
-            return await has_content_of(self._client, found, entry, self._seen)
-        except FileChanged:  # storing it reports that, or succeeds by then
+            return await has_content_of(self._client, found, entry, self._stat_cache)
+        except FileChanged:  # the upload will report this, unless the file has stopped changing by then
             return False
 
     async def _store_file(self, found: Found, expects: int) -> None:
-        """Store a file. It is read again if it was changed meanwhile, and sent again after a lost link."""
-        changes, waits = 1, self._waits
+        """Upload one file. Retry if it changes while being read, or if the connection to the node is lost."""
+        changes, waits = 1, self._node_waits_for_peers
         lost: list[PeerUnreachable] = []
         while True:
             moved = Moved(self._watcher.moved)
@@ -443,30 +471,35 @@ class FolderUploader:
                 waits = True
                 await asyncio.sleep(PEERS_BACK_S)
             except NodeNotRunning:
-                if lost:  # that error says whether the file was stored
+                if lost:  # the earlier error says whether the file was stored
                     raise lost[-1] from None
                 raise
             moved.take_back()
         if source.grown:
-            self._note(found.path, f"{found.path}: grew while it was read; stored are its first {source.size:,} bytes")
+            self._note(
+                found.path, f"{found.path}: grew while it was read; only its first {source.size:,} bytes were stored"
+            )
         self._remember(found, outcome.version, source)
         self._watcher.stored(found, outcome)
 
     def _remember(self, found: Found, version: int, source: FileSource) -> None:
-        if self._seen is not None and not source.touched:
-            self._seen.remember(found.key, version, source.facts, source.began_ns)
+        if self._stat_cache is not None and not source.touched:
+            self._stat_cache.remember(found.key, version, source.facts, source.began_ns)
 
     def _note(self, path: str, text: str) -> None:
-        _tell(self._watcher, "noted", path, text)
+        _call_optional(self._watcher, "noted", path, text)
 
 
 def _read_whole(files: Sequence[Found], size_max: int) -> list[FileSource | None]:
-    """Read and check each file; None: it must be handled alone. Together they have at most GROUP_BYTES_MAX. Blocks."""
+    """Read small files completely into memory, up to the size limit of one batch in total. Does blocking I/O.
+
+    The result has None for each file that is too large, unreadable or changing; it must be uploaded separately.
+    """
     sources: list[FileSource | None] = []
-    room = GROUP_BYTES_MAX
+    bytes_left = GROUP_BYTES_MAX
     for found in files:
-        source = _read_one(found, min(size_max, room))
-        room -= source.size if source is not None else 0
+        source = _read_one(found, min(size_max, bytes_left))
+        bytes_left -= source.size if source is not None else 0
         sources.append(source)
     return sources
 
@@ -484,13 +517,13 @@ def _read_one(found: Found, size_max: int) -> FileSource | None:
 
 
 def _was_deleted(found: Found) -> bool:
-    """Whether the file is gone, and not its disk. Blocks."""
+    """Return whether the file was deleted, as opposed to missing because its disk was unmounted. Does blocking I/O."""
     path = Path(found.path)
     return not os.path.lexists(path) and device_of(path.parent) == found.facts.st_dev
 
 
 def device_of(folder: Path) -> int:
-    """The file system of a folder, or of the nearest one above it that still exists. Blocks."""
+    """Return the device number of a directory, or of its nearest ancestor that still exists. Does blocking I/O."""
     while not folder.exists():
         folder = folder.parent
     return folder.stat().st_dev

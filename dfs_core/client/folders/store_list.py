@@ -1,4 +1,4 @@
-"""Storing files under given keys, as the dashboard does."""
+"""Upload an explicit list of (path, key) pairs. The dashboard uses this."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dfs_core.client.folders.store import (
 from dfs_core.client.tree import Found, Problem
 from dfs_core.errors import FileUnusable
 
-LISTED_ALONE = 100  # as many files without a folder are looked up one by one
+LISTED_ALONE = 100  # up to this many top-level files are looked up one by one; more share one listing
 
 
 async def store_named(
@@ -32,18 +32,20 @@ async def store_named(
     compare: bool = True,
     turn: Turn = no_turn,
 ) -> None:
-    """Store files and entries of folders, each a path and its key, as `store_roots` stores a folder.
+    """Upload files and directory entries, given as (path, key) pairs, in the same way as `store_roots`.
 
-    Without `compare`, also unchanged files get a new version.
+    If `compare` is false, unchanged files get a new version too.
     """
-    async with remembering(client, is_needed=len(files) > 1) as seen:
-        comparing = ChangeScanner(client, watcher, seen)
-        wanted = _beside(comparing, files) if compare else comparing.all_of(map(_look_up, files))
-        await FolderUploader(client, watcher, STORE, turn=turn, seen=seen).run(wanted)
+    async with remembering(client, is_needed=len(files) > 1) as stat_cache:
+        scanner = ChangeScanner(client, watcher, stat_cache)
+        candidates = _compare_files(scanner, files) if compare else scanner.all_of(map(_stat_file, files))
+        await FolderUploader(client, watcher, STORE, turn=turn, seen=stat_cache).run(candidates)
 
 
-async def _beside(comparing: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:
-    """The files with these keys: one listing for each top folder."""
+async def _compare_files(scanner: ChangeScanner, files: Sequence[tuple[str, str]]) -> AsyncIterator[UploadCandidate]:
+    """Compare the files with their stored versions and yield upload candidates, using one listing per top-level
+    folder.
+    """
     loose = sum("/" not in key for _, key in files)
 
     def top(named: tuple[str, str]) -> str:
@@ -53,11 +55,11 @@ async def _beside(comparing: ChangeScanner, files: Sequence[tuple[str, str]]) ->
     for _, group in groupby(sorted(files, key=lambda named: (top(named), named[1].encode())), top):
         ordered = list(group)
         prefix = os.path.commonprefix([key for _, key in ordered])  # noqa: RUF071 - keys below a prefix are listed
-        async for wanted in comparing.beside(prefix, map(_look_up, ordered)):
-            yield wanted
+        async for candidate in scanner.beside(prefix, map(_stat_file, ordered)):
+            yield candidate
 
 
-def _look_up(named: tuple[str, str]) -> Found | Problem:
+def _stat_file(named: tuple[str, str]) -> Found | Problem:
     path, key = named
     try:
         return Found(path, key, Path(path).stat())

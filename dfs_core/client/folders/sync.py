@@ -1,10 +1,11 @@
-"""Making a folder and the keys below a key folder the same (`dfs-core sync`).
+"""Sync a local directory with the keys below a key prefix (`dfs-core sync`).
 
-First both sides are compared, and every file that differs gets its step (`plan`). Then follow, in this order: room for
-files that replace others, renames, deletions on disk, retrieving, storing, and removals in the store. Interrupted at
-any point, the next run continues. No content is lost on the way (`replace`).
+First both sides are compared, and each file that differs gets a step (`plan`). The steps are then carried out in this
+order: checks of local files that will be overwritten, renames, local deletions, downloads, uploads, and removals in the
+cluster. If a run is interrupted at any point, the next one continues the work. No content is lost along the way
+(`safe_replace`).
 
-What somebody changes meanwhile is neither replaced nor removed. The comparison is then repeated.
+A file that changes during the run is neither overwritten nor removed. The comparison is repeated instead.
 """
 
 from __future__ import annotations
@@ -41,47 +42,55 @@ from dfs_core.errors import FileUnusable, InvalidInput, KeyNotFound
 from dfs_core.errors import Unconfirmed as Unconfirmed  # the question that a run may end with
 from dfs_core.model.ids import check_key, spellings
 
-ROUNDS_MAX = 3  # comparisons, if files are changed meanwhile
+ROUNDS_MAX = 3  # passes per run, if files change during the sync
 
 
 class Synchroniser:
-    """Synchronises one folder with one key folder, once or repeatedly."""
+    """Syncs one local directory with one key prefix. `run` can be called repeatedly."""
 
     def __init__(self, client: Client, folder: Path, key: str, options: SyncOptions, watcher: SyncWatcher) -> None:
-        """InvalidInput: not a key. FileUnusable: there is no such folder to store."""
+        """Prepare to sync the directory `folder` with the key prefix `key`.
+
+        Raises InvalidInput if `key` is invalid. Raises FileUnusable if `folder` is not a directory, or if it is missing
+        and the sync only uploads.
+        """
         self.client, self.options, self.watcher = client, options, watcher
         key = check_key(key.rstrip("/"))
         if options.policy.leads is Direction.UP or folder.exists():
             self.root = root_of(folder, key=key, recursive=True)
             if not self.root.folder:
-                raise FileUnusable(str(folder), "is not a folder; 'dfs-core store' stores a file")
+                raise FileUnusable(str(folder), "is not a directory; use 'dfs-core store' for a single file")
         else:
             self.root = Root(str(folder), key, folder=True)
             if options.policy.leads is Direction.BOTH:  # the name may be mistyped
-                watcher.noted("", f"{folder} does not exist yet, and is made")
-        self._identity: tuple[int, int] | None = None  # of the folder, when all of it was last compared
-        self.compared: Compared | None = None  # by the last run, also if it ended with a question
-        self.took_s = 0.0  # the comparisons of the last run, without what followed from them
-        self.begins: Callable[[Sequence[Step]], None] = lambda steps: None  # is told what a run is about to do
-        self._respelled: frozenset[str] = frozenset()
-        self._is_stand_in = False  # as of `SyncRun`, when all of it was last compared
+                watcher.noted("", f"{folder} does not exist yet and will be created")
+        self._identity: tuple[int, int] | None = None  # the directory's device and inode at the last full comparison
+        self.compared: Compared | None = None  # of the last run, even if that ended with Unconfirmed
+        self.took_s = 0.0  # time that the last run spent comparing, without transfers
+        self.begins: Callable[[Sequence[Step]], None] = lambda steps: None  # called before the steps are carried out
+        self._remapped: frozenset[str] = frozenset()
+        self._may_be_wrong_disk = False  # `SyncRun.may_be_wrong_disk` of the last full comparison
 
     async def run(self, only: Collection[str] = (), changed: Collection[str] | None = None) -> Compared:
-        """Compare and synchronise everything, or only these keys and what is below them.
+        """Compare and sync the whole folder, or only the keys in `only` and everything below them.
 
-        `changed`: the keys of all files that were changed since the last run. None: any may have been. On disks that do
-        not store the ctime, these files are read, and no others.
-        Errors that concern one file are reported to the watcher. KeyNotFound: there is nothing to retrieve. NoMajority:
-        nothing can be decided. Unconfirmed: a disk is missing, or nearly everything would be removed on one side; then
-        everything else was done.
-        FileUnusable: the folder was moved or replaced, so what is missing there was not deleted.
+        `changed` are the keys of all files that changed since the last run, or None if any file may have. On file
+        systems that do not store a ctime, exactly these files are read.
+
+        Errors that affect one file are reported to the watcher. Raises:
+
+        - KeyNotFound if the sync only downloads and the key prefix does not exist.
+        - NoMajority if no leader confirms the key listing.
+        - Unconfirmed if a disk is missing, or if nearly all files on one side would be removed. In the second case, all
+          other steps have been carried out.
+        - FileUnusable if the directory was moved or replaced, so that its missing files are not real deletions.
         """
         await asyncio.to_thread(self.check_folder, anew=not only)
         status = await self._find_key()
-        only = await asyncio.to_thread(self._whole, only)
+        only = await asyncio.to_thread(self._keys_to_compare, only)
         path, lost = Path(self.root.path), status.versions_lost
-        agreement = await asyncio.to_thread(partial(SyncBase, status.cluster, path, self.root.key, lost=lost))
-        seen = await asyncio.to_thread(StatCache, status.cluster)
+        sync_base = await asyncio.to_thread(partial(SyncBase, status.cluster, path, self.root.key, lost=lost))
+        stat_cache = await asyncio.to_thread(StatCache, status.cluster)
         self.took_s = 0.0
         try:
             for left in reversed(range(1 if self.options.dry_run else ROUNDS_MAX)):
@@ -90,61 +99,62 @@ class Synchroniser:
                     self.root,
                     self.options,
                     self.watcher,
-                    agreement,
-                    seen,
+                    sync_base,
+                    stat_cache,
                     check_folder=self.check_folder,
                     may_repeat=left > 0,
                 )
-                run.is_stand_in = self._is_stand_in
-                one = _Round(run, agreement, self.begins)
+                run.is_stand_in = self._may_be_wrong_disk
+                sync_pass = _SyncPass(run, sync_base, self.begins)
                 try:
-                    self.compared = compared = await one.run(only, changed)
+                    self.compared = compared = await sync_pass.run(only, changed)
                 finally:
-                    self.took_s += one.took_s
-                    self._is_stand_in = run.is_stand_in
-                changed = ()  # the others were read just now
-                self._respelled = compared.respelled | (self._respelled if only else frozenset())
+                    self.took_s += sync_pass.took_s
+                    self._may_be_wrong_disk = run.is_stand_in
+                changed = ()  # the changed files were read in this pass
+                self._remapped = compared.respelled | (self._remapped if only else frozenset())
                 if not run.is_late:
                     break
-            if one.doubt is not None:
-                raise one.doubt
+            if sync_pass.confirmation_error is not None:
+                raise sync_pass.confirmation_error
             return compared
         finally:
-            if (why := await asyncio.to_thread(agreement.close)) and self.options.policy.leads is Direction.BOTH:
+            if (why := await asyncio.to_thread(sync_base.close)) and self.options.policy.leads is Direction.BOTH:
                 self.watcher.noted("", why)
-            await asyncio.to_thread(seen.close)
+            await asyncio.to_thread(stat_cache.close)
 
     def check_folder(self, *, anew: bool = False) -> None:
-        """FileUnusable: another folder, or none, has the folder's path now. Blocks.
+        """Raise FileUnusable if the synced directory was moved or replaced since the last full comparison.
 
-        `anew`: another one is accepted, since everything will be compared.
+        With `accept_new`, a different directory at the same path is accepted, because a full comparison follows. Does
+        blocking I/O.
         """
-        if self.options.policy.leads is Direction.DOWN:  # nothing is removed in the store
+        if self.options.policy.leads is Direction.DOWN:  # a download-only sync removes nothing in the cluster
             return
         now = identity_of(self.root.path)
         if self._identity is None or (anew and now is not None):
             self._identity = now
         elif now != self._identity:
-            raise FileUnusable(self.root.path, "was moved or replaced; nothing is removed because of that")
+            raise FileUnusable(self.root.path, "was moved or replaced; its files are not treated as deleted")
 
-    def _whole(self, keys: Collection[str]) -> set[str]:
-        """What to compare after changes of these keys, which may be spelled as on disk or as in the store. Blocks.
+    def _keys_to_compare(self, keys: Collection[str]) -> set[str]:
+        """Return the keys to compare after `keys` have changed. They may be spelled as on disk or as in the cluster.
 
-        If the two differ, also only in upper and lower case where the disk ignores that, the folder with both names is
-        compared: one name alone looks like a new or a deleted file.
+        If a name differs between the two sides, even if only in case on a case-insensitive disk, its parent folder is
+        returned instead: either spelling alone would look like a new or deleted file. Does blocking I/O.
         """
         root, names = self.root.key, PossibleNames()
         found = set()
-        own, respelled = set[str](), set(self._respelled)
+        own, remapped = set[str](), set(self._remapped)
         for key in sorted(keys):
             typed = next((one for one in spellings(root) if key == one or is_below(key, one)), root)
             at, path = root, Path(self.root.path)
-            with contextlib.suppress(OSError):  # what cannot be read is reported by the comparison
+            with contextlib.suppress(OSError):  # the comparison reports unreadable paths
                 for part in key[len(typed) + 1 :].split("/") if key != typed else ():
                     path /= file_name(part)
-                    if at not in respelled and f"{at}/{part}" not in own and not names.is_own(path):
-                        respelled.add(at)
-                    if at in respelled:
+                    if at not in remapped and f"{at}/{part}" not in own and not names.is_own(path):
+                        remapped.add(at)
+                    if at in remapped:
                         break
                     at = f"{at}/{part}"
                     own.add(at)
@@ -152,10 +162,13 @@ class Synchroniser:
         return found
 
     async def _find_key(self) -> NodeStatus:
-        """Use the key folder as the store spells it. Returns the cluster's status."""
+        """Switch `root.key` to the Unicode form that the key prefix has in the cluster, and return the node's status.
+
+        Raises InvalidInput if the node is too old, and KeyNotFound if a download-only sync has no such prefix.
+        """
         status = await lasting(self.client.status)
         if release_of(status.version) < TAKES_GROUPS:
-            raise InvalidInput(f"the node runs dfs {status.version}, which cannot synchronise: upgrade it first")
+            raise InvalidInput(f"the node runs dfs {status.version}, which does not support sync: upgrade it first")
         key, exists = await find_folder(self.client, self.root.key)
         policy = self.options.policy
         if not exists and policy.leads is Direction.DOWN and not policy.agreed_only:
@@ -164,98 +177,106 @@ class Synchroniser:
         return status
 
 
-class _Round:
-    """The steps of one run in their order. It is also the watcher of storing and retrieving."""
+class _SyncPass:
+    """Plans one sync pass and carries out its steps in order. Also serves as the watcher of its uploads and
+    downloads.
+    """
 
-    def __init__(self, run: SyncRun, agreement: SyncBase, begins: Callable[[Sequence[Step]], None]) -> None:
-        self._run, self._agreement, self._begins = run, agreement, begins
-        self._unlocked = Unlocked()
+    def __init__(self, run: SyncRun, sync_base: SyncBase, on_plan: Callable[[Sequence[Step]], None]) -> None:
+        self._run, self._sync_base, self._on_plan = run, sync_base, on_plan
+        self._readonly_dirs = Unlocked()
         self._mounts: set[Path] = set()
-        self.took_s = 0.0  # the comparison
-        self.doubt: Unconfirmed | None = None  # why files that are gone on one side were not removed on the other
+        self.took_s = 0.0  # duration of the comparison
+        self.confirmation_error: Unconfirmed | None = None  # set if removals were held back for the user's confirmation
 
     async def run(self, only: Collection[str], changed: Collection[str] | None) -> Compared:
         run = self._run
         started = monotonic()
         steps = await run.planner.steps(only, changed)
         self.took_s = monotonic() - started
-        if run.planner.settled and not run.dry_run:  # these files may be sent again, and that may fail
-            await asyncio.to_thread(self._agreement.write, run.planner.settled)
+        if run.planner.settled and not run.dry_run:  # save now: these files may be uploaded again, which may fail
+            await asyncio.to_thread(self._sync_base.write, run.planner.settled)
         await asyncio.to_thread(run.check_folder)
         if run.planner.compared.stale:
             steps = await self._without_removals(steps)
-        steps = await self._check(steps, whole=run.planner.parts == [run.root.key])
+        steps = await self._apply_guard(steps, whole=run.planner.parts == [run.root.key])
         try:
-            await asyncio.to_thread(self._unlock, steps)
+            await asyncio.to_thread(self._make_writable, steps)
             await self._carry_out(steps)
         finally:
-            await asyncio.to_thread(self._unlocked.lock)
+            await asyncio.to_thread(self._readonly_dirs.lock)
             if not run.dry_run:
-                await asyncio.to_thread(self._agreement.write_mounts, self._mounts)
+                await asyncio.to_thread(self._sync_base.write_mounts, self._mounts)
                 await asyncio.to_thread(run.record)
         return run.planner.compared
 
     async def _without_removals(self, steps: list[Step]) -> list[Step]:
-        """No leader confirmed the keys: one may exist although it is not listed."""
+        """Handle a key listing that no leader confirmed, and that may therefore lack keys: drop all local deletions.
+
+        Raises NoMajority if the sync would write to the cluster.
+        """
         if self._run.options.policy.leads is not Direction.DOWN and not self._run.dry_run:
             raise await unconfirmed(self._run.client)
         return [step for step in steps if step.act is not Act.DELETE]
 
-    async def _check(self, steps: list[Step], *, whole: bool) -> list[Step]:
-        """The steps that need no confirmation. Unconfirmed: nothing may be done without one.
+    async def _apply_guard(self, steps: list[Step], *, whole: bool) -> list[Step]:
+        """Apply the delete guard, and return the steps that need no confirmation from the user.
 
-        What is in doubt is recorded first: new files must not make it look like a few deletions to the next run.
+        Raises Unconfirmed if no step may be carried out. Held-back removals are saved in the sync base first, so that
+        new files cannot make them look like an ordinary small deletion to the next run.
         """
         run, options = self._run, self._run.options
-        guard = Guard(run.root, self._agreement, options)
-        survivors = run.planner.survivors if whole else None
-        steps, held, doubt, self._mounts, gone = await asyncio.to_thread(guard.check, steps, survivors)
+        guard = Guard(run.root, self._sync_base, options)
+        overlap = run.planner.survivors if whole else None
+        steps, skipped, guard_error, self._mounts, gone = await asyncio.to_thread(guard.check, steps, overlap)
         if whole:
             run.is_stand_in = any(step.act is Act.REMOVE for step in gone)
-        # What was deleted elsewhere may still be on a disk that is away, and must go from it, too.
+        # Keep the entries for unmounted disks: a file that was deleted elsewhere must still be deleted there later.
         run.planner.forgotten = [key for key in run.planner.forgotten if not is_in(key, guard.left_alone)]
-        for error in held:
+        for error in skipped:
             run.failed(Problem(error.path, error))
-        if doubt is None:
+        if guard_error is None:
             return steps
         if lost := [step for step in gone if step.act is Act.DELETE]:
-            doubt = guard.too_many(gone, await first_removal(run.client, run.root.key, lost))
+            guard_error = guard.too_many(gone, await first_removal(run.client, run.root.key, lost))
         if run.dry_run:
-            run.watcher.noted(doubt.path, str(doubt))
+            run.watcher.noted(guard_error.path, str(guard_error))
             return steps
         if not gone:
-            raise doubt
-        self.doubt = doubt
-        doubted = {step.pair.key: step.doubted() for step in gone}
-        await asyncio.to_thread(self._agreement.write, doubted)
-        # Folders wait, too: a mount point is empty, and has permissions of its own.
-        return [step._replace(act=Act.KEEP) if step.is_folder or step.pair.key in doubted else step for step in steps]
+            raise guard_error
+        self.confirmation_error = guard_error
+        held_back = {step.pair.key: step.doubted() for step in gone}
+        await asyncio.to_thread(self._sync_base.write, held_back)
+        # Directories are held back too: an unused mount point is empty and has different permissions.
+        return [step._replace(act=Act.KEEP) if step.is_folder or step.pair.key in held_back else step for step in steps]
 
-    def _unlock(self, steps: Sequence[Step]) -> None:
-        """Permit changes in read-only folders where this run changes something. Blocks.
+    def _make_writable(self, steps: Sequence[Step]) -> None:
+        """Make the read-only directories writable in which these steps change files. Does blocking I/O.
 
-        Killed before they are read-only again, the next run must not take that for a change: their state is forgotten.
+        Their sync base entries are deleted until the end of the pass. If the process is killed before it restores the
+        permissions, the next run then does not mistake them for a change by the user.
         """
-        run, acts = self._run, (Act.RETRIEVE, Act.DELETE, Act.CONFLICT)
-        keys = {above for step in steps if step.act in acts for above in folders_above(step.pair.key)}
+        run, actions = self._run, (Act.RETRIEVE, Act.DELETE, Act.CONFLICT)
+        keys = {above for step in steps if step.act in actions for above in folders_above(step.pair.key)}
         folders = {}
         for key in keys if not run.dry_run else ():
             with contextlib.suppress(InvalidInput):
                 folders[run.path(key) if key != run.root.key else run.folder] = key
-        if needed := self._unlocked.needed(folders):
+        if needed := self._readonly_dirs.needed(folders):
             entries = [folder_key(folders[path]) for path in needed]
-            rows = {key: self._agreement.below(key).at(key) for key in entries}
-            self._agreement.write({}, entries)
+            rows = {key: self._sync_base.below(key).at(key) for key in entries}
+            self._sync_base.write({}, entries)
             run.keep({key: row for key, row in rows.items() if row is not None})
-            retrieved = {step.pair.key for step in steps if step.act is Act.RETRIEVE}  # with other permissions
-            self._unlocked.unlock({path: folder_key(folders[path]) not in retrieved for path in needed})
+            # These get new permissions anyway
+            retrieved = {step.pair.key for step in steps if step.act is Act.RETRIEVE}
+            self._readonly_dirs.unlock({path: folder_key(folders[path]) not in retrieved for path in needed})
 
     async def _carry_out(self, steps: list[Step]) -> None:
         run = self._run
-        self._begins(steps)
-        for (key, found, entry), act, agreed in steps:
-            if act is Act.AGREE and found is not None and entry is not None and not run.is_stand_in:
-                had = agreed is not None and agreed.shared and agreed.version == entry.version
+        self._on_plan(steps)
+        for (key, found, entry), action, base in steps:
+            if action is Act.AGREE and found is not None and entry is not None and not run.is_stand_in:
+                had = base is not None and base.shared and base.version == entry.version
                 run.agree(key, entry.version, found, shared=run.shares or had)
         steps = await make_room(run, steps)
         steps = await rename_keys(run, steps)
@@ -264,7 +285,7 @@ class _Round:
         steps = await delete_files(run, steps)
         steps = await clear_way(run, steps)
         await self._retrieve([step for step in steps if step.act is Act.RETRIEVE])
-        await remove_empty(run)  # the folders of renamed files
+        await remove_empty(run)  # directories that renames have left empty
         await self._store([step for step in steps if step.act is Act.STORE])
         await remove_keys(run, [step for step in steps if step.act is Act.REMOVE])
 
@@ -274,7 +295,7 @@ class _Round:
         key_of = run.planner.key_on_disk
         if run.dry_run:
             for entry in entries:
-                self._tell_retrieved(entry, run.folder / key_of(entry.key)[len(run.root.key) + 1 :], 0)
+                self._report_retrieved(entry, run.folder / key_of(entry.key)[len(run.root.key) + 1 :], 0)
             return
         if not entries:
             return
@@ -286,7 +307,7 @@ class _Round:
                 run.arrive(entry, folder_of(run.folder, run.root.key, key_of(entry.key)))
 
     async def _store(self, steps: Sequence[Step]) -> None:
-        """Store files. They were compared, so none is read for that again."""
+        """Upload the files of these steps. They have been compared already, so they are not compared again."""
         run = self._run
         files = [(step.pair.found._replace(key=step.pair.key), step.pair.entry) for step in steps if step.pair.found]
         if run.dry_run:
@@ -295,10 +316,10 @@ class _Round:
         elif files:
             if run.both:
                 sent = [found for found, _ in files if not is_folder_key(found.key)]
-                await asyncio.to_thread(self._agreement.send, sent)
+                await asyncio.to_thread(self._sync_base.send, sent)
             await FolderUploader(run.client, self, run.options.policy).run(each(UploadCandidate(*one) for one in files))
 
-    # -- what storing and retrieving report
+    # -- callbacks of uploads and downloads
 
     def stored(self, found: Found, outcome: FileStored) -> None:
         self._run.agree(found.key, outcome.version, found, size=outcome.size)
@@ -316,9 +337,9 @@ class _Round:
         if (old := self._run.renamed.get(entry.key)) and outcome.skipped:
             self._run.done("rename", entry.key, path, entry.size, old)
         elif not outcome.skipped:
-            self._tell_retrieved(entry, path, outcome.length)
+            self._report_retrieved(entry, path, outcome.length)
 
-    def _tell_retrieved(self, entry: KeyEntry, path: Path, length: int) -> None:
+    def _report_retrieved(self, entry: KeyEntry, path: Path, length: int) -> None:
         same = self._run.on_disk.same.get(entry.key)
         if same is not None and same.moves and not length:
             self._run.done("rename", entry.key, path, entry.size, same.path)

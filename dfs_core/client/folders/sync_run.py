@@ -1,4 +1,4 @@
-"""One comparison of `sync` and what follows from it: what was done is reported, and remembered for the next run."""
+"""The shared state of one sync pass. It reports each action to the watcher and saves the results for the next run."""
 
 from __future__ import annotations
 
@@ -29,32 +29,34 @@ _TICK_S = 2  # the coarsest resolution of file times
 
 
 class Synced(msgspec.Struct, frozen=True):
-    """One thing that was done, or would be done in a dry run."""
+    """An action that a sync has carried out on one file, or would carry out in a dry run."""
 
     act: str  # store, retrieve, rename, touch, remove, delete or conflict
     key: str
     path: str
     size: int
-    other: str = ""  # the old key or path of a renamed file; the copy that a conflict leaves
+    other: str = ""  # the old key or path of a renamed file, or the path of a conflict copy
 
 
 class SyncWatcher(Protocol):
-    """Called in the event loop with the results of `Synchroniser.run`; must not block."""
+    """Callbacks that receive the results of `Synchroniser.run`. They run in the event loop and must not block."""
 
     def synced(self, done: Synced, sent: int) -> None:
-        """`sent`: encrypted bytes that had to be sent or written."""
+        """Report one completed action. `sent` is the number of encrypted bytes that had to be sent or written for
+        it.
+        """
 
     def failed(self, problem: Problem) -> None: ...
     def noted(self, path: str, text: str) -> None: ...
     def begins(self, total: int) -> None:
-        """`total` bytes will be stored or retrieved."""
+        """Report that the transfers are about to start, and that they add up to `total` bytes."""
 
     def moved(self, count: int) -> None:
-        """`count` more bytes were stored or retrieved."""
+        """Report that `count` more bytes were uploaded or downloaded."""
 
 
 class SyncRun:
-    """What all steps of one run share."""
+    """The state that all steps of one sync pass share: options, plan, and the results to save in the sync base."""
 
     def __init__(
         self,
@@ -62,46 +64,51 @@ class SyncRun:
         root: Root,
         options: SyncOptions,
         watcher: SyncWatcher,
-        agreement: SyncBase,
-        seen: StatCache,
+        sync_base: SyncBase,
+        stat_cache: StatCache,
         *,
         check_folder: Callable[[], None],
         may_repeat: bool,
     ) -> None:
-        """`check_folder` blocks, and raises FileUnusable if another folder has the path now.
+        """`check_root` raises FileUnusable if the synced directory was moved or replaced. It does blocking I/O.
 
-        `may_repeat`: another run follows if this one `is_late`.
+        `may_repeat` says whether another pass will follow if this one sets `needs_repeat`.
         """
         self.check_folder = check_folder
         self.client, self.root, self.options, self.watcher = client, root, options, watcher
         self.folder, self.dry_run = Path(root.path), options.dry_run
         self.both = options.policy.leads is Direction.BOTH
-        self.shares = options.policy.agreed_only  # remember that both sides have a file
-        self.planner = Planner(client, root, options, agreement, seen, self.failed)
-        self.is_late = False  # files were changed meanwhile: the comparison must be repeated
-        self.is_stand_in = False  # the folder lacks nearly everything, as if it were another one: see `record`
-        self.reads = True  # files on disk, as in all steps but retrieving
+        self.shares = options.policy.agreed_only  # whether to record that both sides have a file
+        self.planner = Planner(client, root, options, sync_base, stat_cache, self.failed)
+        self.is_late = False  # files changed during this pass, so the comparison must be repeated
+        self.is_stand_in = False  # nearly all files are missing, as if this were another disk: see `save`
+        self.reads = True  # True except during downloads: a missing file is then not an error
         self.forgotten: list[str] = []  # keys that are gone on both sides
-        self.gone: list[Found] = []  # files that were deleted or renamed on disk
-        self.renamed: dict[str, Path] = {}  # the old paths of files whose names differ only in case
+        self.gone: list[Found] = []  # local files that were deleted or renamed
+        self.renamed: dict[str, Path] = {}  # the old paths of files whose names changed only in case
         self.on_disk = OnDisk({}, {}, key_of=self.planner.key_on_disk)
-        self._agreement, self._may_repeat = agreement, may_repeat
+        self._sync_base, self._may_repeat = sync_base, may_repeat
         self._began_ns = time.time_ns()
-        self._all_readable: bool | None = None  # None: nobody has asked yet
-        self._agreed: dict[str, SyncBaseEntry] = {}
-        self._kept: dict[str, SyncBaseEntry] = {}
-        self._arrived: list[tuple[KeyEntry, Path]] = []
+        self._all_readable: bool | None = None  # None until the cluster's health has been queried
+        self._synced: dict[str, SyncBaseEntry] = {}
+        self._preserved: dict[str, SyncBaseEntry] = {}
+        self._downloaded: list[tuple[KeyEntry, Path]] = []
 
     def path(self, key: str, *, replaces_link: bool = False) -> Path:
-        """Where a file or folder is, or will be. Blocks. As `path_below`."""
+        """Return the local path for `key`, whether or not it exists yet (see `path_below`). Does blocking I/O."""
         return path_below(self.folder, self.root.key, self.planner.key_on_disk(key), replaces_link=replaces_link)
 
-    def done(self, act: str, key: str, path: Path | str, size: int, other: Path | str = "", *, sent: int = 0) -> None:
-        """Report it."""
-        self.watcher.synced(Synced(act, key, str(path), size, str(other)), sent)
+    def done(
+        self, action: str, key: str, path: Path | str, size: int, other: Path | str = "", *, sent: int = 0
+    ) -> None:
+        """Report a completed action to the watcher."""
+        self.watcher.synced(Synced(action, key, str(path), size, str(other)), sent)
 
     def failed(self, problem: Problem) -> None:
-        """Report an error, unless the next comparison will show what happened. A file that is gone is no error."""
+        """Report an error to the watcher, or request another pass if the cause is a concurrent change.
+
+        A local file that has disappeared is never reported as an error.
+        """
         is_gone = self.reads and isinstance(problem.error.__cause__, FileNotFoundError)
         if is_gone or (self._may_repeat and isinstance(problem.error, VersionChanged | FileThere)):
             self.is_late = True
@@ -110,7 +117,7 @@ class SyncRun:
 
     @contextlib.contextmanager
     def of_one(self, path: Path | str) -> Iterator[None]:
-        """Report errors that concern only this file, and continue with the others."""
+        """Report and suppress errors that affect only the file at `path`, so that the other files continue."""
         try:
             yield
         except OF_ONE_FILE as error:
@@ -121,55 +128,59 @@ class SyncRun:
             self.failed(Problem(str(path), unusable))
 
     def agree(self, key: str, version: int, found: Found, *, shared: bool | None = None, size: int = -1) -> None:
-        """The file has the content of this version. It was read in this run, after its attributes.
+        """Note for the sync base that the local file `found` has the content of this version of `key`.
 
-        `size`: of the version, if the file may have grown in between.
+        The content must have been read in this pass, after the attributes in `found`. Pass the version's `size` if the
+        file may have grown between the two.
         """
         now = SyncBaseEntry.of(key, version, found.facts)
-        if size >= 0 and size != now.size:  # with another size, this would not be a row of this version
+        if size >= 0 and size != now.size:  # the entry must have the version's size to count as that version
             now = now._replace(size=size, ctime_ns=UNKNOWN_NS)
-        self._agreed[key] = now.known_at(self._began_ns)._replace(shared=self.shares if shared is None else shared)
+        self._synced[key] = now.known_at(self._began_ns)._replace(shared=self.shares if shared is None else shared)
 
     async def is_readable(self, entry: KeyEntry) -> bool:
-        """Whether the nodes still have the content of a version, and not only its place in the history."""
+        """Return whether the content of a version can still be read. A version may be listed although its chunks are
+        lost.
+        """
         if self._all_readable is None:
             self._all_readable = all_readable((await lasting(self.client.health)).report)
         return self._all_readable or (await self.client.stat(entry.key, entry.version)).entry.copies != 0
 
     def keep(self, rows: dict[str, SyncBaseEntry]) -> None:
-        """What is known of these keys is written again, unless they change."""
-        self._kept |= rows
+        """Have `save` write these sync base entries back, unless this pass produces newer ones for their keys."""
+        self._preserved |= rows
 
     def arrive(self, entry: KeyEntry, path: Path) -> None:
-        """The file is on disk; `record` reads its attributes."""
-        self._arrived.append((entry, path))
+        """Note that the file at `path` now has the stored version `entry`. `save` reads its attributes later."""
+        self._downloaded.append((entry, path))
 
     def record(self) -> None:
-        """Write what is known now. Blocks.
+        """Write the results of this pass to the sync base. Does blocking I/O.
 
-        What a folder has that stands in for the right one says nothing about that: when it is back, a file that has
-        arrived or was changed meanwhile would look like one that was deleted or edited in it.
+        If the directory may be on the wrong disk, the entries of the files synced in this pass are deleted instead.
+        Otherwise, once the right disk is back, files that were downloaded or changed in the meantime would look as if
+        they had been deleted or edited on it.
         """
-        for entry, path in self._arrived:
+        for entry, path in self._downloaded:
             with contextlib.suppress(OSError):
-                self._agreed[entry.key] = _arrived(entry, path)._replace(shared=self.shares)
+                self._synced[entry.key] = _downloaded_entry(entry, path)._replace(shared=self.shares)
         planner = self.planner
         if self.is_stand_in:
-            self._agreement.write(planner.excluded | self._kept, [*self.forgotten, *self._agreed])
+            self._sync_base.write(planner.excluded | self._preserved, [*self.forgotten, *self._synced])
         else:
-            rows = planner.excluded | self._kept | self._agreed
-            self._agreement.write(rows, [*planner.forgotten, *self.forgotten])
+            rows = planner.excluded | self._preserved | self._synced
+            self._sync_base.write(rows, [*planner.forgotten, *self.forgotten])
 
 
-def _arrived(entry: KeyEntry, path: Path) -> SyncBaseEntry:
-    """The state of a file that was retrieved, which somebody may have changed since then. Blocks."""
-    facts = path.lstat()
-    if stat.S_ISLNK(facts.st_mode) and not stat.S_ISLNK(entry.mode):
-        facts = path.stat()  # it leads to the stored content
-    now = SyncBaseEntry.of(entry.key, entry.version, facts)
+def _downloaded_entry(entry: KeyEntry, path: Path) -> SyncBaseEntry:
+    """Return the sync base entry for a downloaded file, which may have been modified since. Does blocking I/O."""
+    file_stat = path.lstat()
+    if stat.S_ISLNK(file_stat.st_mode) and not stat.S_ISLNK(entry.mode):
+        file_stat = path.stat()  # the symlink points to the stored content
+    now = SyncBaseEntry.of(entry.key, entry.version, file_stat)
     if is_folder_key(entry.key):
         return now
-    there = Found(str(path), entry.key, facts)
-    if compare(there, entry, now) is Same.NO:
+    local_file = Found(str(path), entry.key, file_stat)
+    if compare(local_file, entry, now) is Same.NO:
         return now._replace(size=entry.size, mtime_ns=entry.mtime_ns, ctime_ns=UNKNOWN_NS)
-    return now.known_at(time.time_ns(), _TICK_S) if has_date(there, entry) else now._replace(ctime_ns=UNKNOWN_NS)
+    return now.known_at(time.time_ns(), _TICK_S) if has_date(local_file, entry) else now._replace(ctime_ns=UNKNOWN_NS)

@@ -1,7 +1,7 @@
-"""All files of a folder and all keys below its key: the comparison of `sync` and `check`.
+"""Pair all files of a local directory with all keys below its key prefix, for `sync` and `check`.
 
-Not compared are excluded files (and keys that the same patterns exclude), data of dfs itself, and what cannot be read:
-a key below an unreadable folder is not missing on disk.
+Three things are left out of the comparison: excluded files (and keys that match the same patterns), dfs's own data, and
+anything unreadable. In particular, a key below an unreadable directory must not count as missing on disk.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ from dfs_core.errors import FileUnusable
 
 
 class TreeDiff(FolderScan[Kept]):
-    """All files of a folder, and all keys below its key."""
+    """A `FolderScan` of a whole directory tree that also yields the keys that have no local file."""
 
     def __init__(
         self,
         client: Client,
         root: Root,
-        judge: Callable[[Pair], Kept | None],
+        classify: Callable[[Pair], Kept | None],
         how: Walked = Walked(),  # noqa: B008 - immutable
         links: Links = Links.AS_STORED,
         *,
@@ -42,36 +42,36 @@ class TreeDiff(FolderScan[Kept]):
         confirming: PageRetry | None = None,
         rules: Rules | None = None,
     ) -> None:
-        """`how.folders`: folders and their entries are included (`is_folder_key`).
+        """Prepare the comparison of `root`. With `how.folders`, directories and their folder entries are included.
 
-        `rules`: what is excluded, if `root` is only a part of a folder. It may then be a file or missing, and its own
-        key is compared, too.
+        Pass `rules`, the exclude rules of the parent directory, if `root` is only part of a larger tree. `root` may
+        then be a file or missing, and its own key is compared too.
         """
-        self.left_out: list[str] = []  # paths of data of dfs itself
-        self.excluded = 0  # files and folders on disk that patterns leave out
+        self.left_out: list[str] = []  # paths that were skipped because they hold dfs's own data
+        self.excluded = 0  # the number of local files and directories that patterns exclude
         self._how = how = how._replace(
-            keep_links=links is Links.KEEP, left_out=self.left_out.append, passed_over=self._pass_over
+            keep_links=links is Links.KEEP, left_out=self.left_out.append, passed_over=self._count_excluded
         )
         self._root, self._links, self._is_part = root, links, rules is not None
-        self._outside = Outside(root, how, rules)
+        self._ignored = Outside(root, how, rules)
         files = _items(root, how._replace(keep_links=links is not Links.FOLLOW), rules)
-        super().__init__(client, f"{root.key}/", files, judge, hashes=hashes, confirming=confirming)
+        super().__init__(client, f"{root.key}/", files, classify, hashes=hashes, confirming=confirming)
 
     async def _first_page(self) -> KeyPage:
         page = await super()._first_page()
-        if self._is_part:  # its own key is the first of all that begin so
+        if self._is_part:  # the root's own key sorts first among the keys that begin with it
             key = self._root.key
             own = await lasting(lambda: self._client.page_keys(key, limit=1, folders=True, hashes=self._hashes))
             entries = [entry for entry in own.entries if entry.key == key]
             return msgspec.structs.replace(page, entries=[*entries, *page.entries])
         return page
 
-    def _pass_over(self, path: str) -> None:
+    def _count_excluded(self, path: str) -> None:
         self.excluded += 1
 
     def _fail(self, problem: Problem) -> None:
         super()._fail(problem)
-        self._outside.unknown.add(problem.key)
+        self._ignored.unknown.add(problem.key)
 
     def _pair(self, key: str, entry: KeyEntry | None) -> Pair | None:
         pair = super()._pair(key, entry)
@@ -85,12 +85,12 @@ class TreeDiff(FolderScan[Kept]):
                 return pair._replace(found=item)
         return pair
 
-    def _alone(self, key: str, entry: KeyEntry | None) -> Pair | None:
-        return None if self._outside.has(key) else Pair(key, None, entry)
+    def _remote_only(self, key: str, entry: KeyEntry | None) -> Pair | None:
+        return None if self._ignored.has(key) else Pair(key, None, entry)
 
 
 def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Problem]:
-    """The files of a folder, or with `rules`, of a part of it. Nothing if it is missing."""
+    """Yield the local files of `root`, or nothing if it is missing. With `rules`, `root` may also be a single file."""
     is_folder = os.path.isdir(root.path) and (rules is None or not os.path.islink(root.path))
     if is_folder and not is_folder_key(root.key):
         yield from walk(root, how, rules)
@@ -99,22 +99,23 @@ def _items(root: Root, how: Walked, rules: Rules | None) -> Iterator[Found | Pro
 
 
 class Outside:
-    """Which keys below `root` say nothing about the folder: the files would be left out, or cannot be read.
+    """Determines which keys below `root` a comparison must ignore, because their local paths are excluded or
+    unreadable.
 
-    All methods block.
+    All methods do blocking I/O.
     """
 
     def __init__(self, root: Root, how: Walked, rules: Rules | None = None) -> None:
-        """`rules`: as for `walk`."""
+        """`rules` are the exclude rules of the parent directory if `root` is part of a larger tree, as for `walk`."""
         self.rules = rules
-        self.unknown: set[str] = set()  # keys of what could not be read
+        self.unknown: set[str] = set()  # keys of files and directories that could not be read
         self._root = root
-        self._inside: dict[str, tuple[str, Rules | None]] = {}  # key of a folder → its path and rules
-        self._begin = Rules.of(root.path, how.excluded) if rules is None else rules
+        self._directories: dict[str, tuple[str, Rules | None]] = {}  # key prefix → its directory and exclude rules
+        self._root_rules = Rules.of(root.path, how.excluded) if rules is None else rules
 
     def has(self, key: str) -> bool:
-        """Whether the files of this key are left out or unknown."""
-        if key in self.unknown or key == self._root.key:  # a part that is excluded is not compared
+        """Return whether `key` must be ignored because its local path is excluded or unreadable."""
+        if key in self.unknown or key == self._root.key:  # an excluded root is never compared in the first place
             return key in self.unknown
         above, _, part = key.rpartition("/")
         path, rules = self.folder(above)
@@ -125,25 +126,28 @@ class Outside:
         return rules.exclude(os.path.join(path, file_name(part)), is_folder=False)
 
     def excludes(self, key: str) -> bool:
-        """Whether the files of this key are left out on purpose."""
+        """Return whether `key` is ignored because it is excluded, rather than because its path is unreadable."""
         return self.has(key) and not is_in(key, self.unknown)
 
     def folder(self, key: str) -> tuple[str, Rules | None]:
-        """The path of a key folder and the rules in it; None: everything in it is left out or unknown."""
+        """Return the local directory for the key prefix `key`, and the exclude rules that apply inside it.
+
+        The rules are None if the whole directory is excluded or unreadable.
+        """
         missing = []
-        while key not in self._inside and key != self._root.key:
-            if not key:  # it is not below `root`
+        while key not in self._directories and key != self._root.key:
+            if not key:  # the key is not below `root`
                 return "", None
             missing.append(key)
             key = key.rpartition("/")[0]
-        if key not in self._inside:
-            self._inside[key] = self._root.path, self._enter(key, self._root.path, self._begin)
-        path, rules = self._inside[key]
+        if key not in self._directories:
+            self._directories[key] = self._root.path, self._enter(key, self._root.path, self._root_rules)
+        path, rules = self._directories[key]
         for one in reversed(missing):  # not recursive: nesting has no limit
             path = os.path.join(path, file_name(one.rpartition("/")[2]))
             if rules is not None:
                 rules = None if rules.exclude(path, is_folder=True) else self._enter(one, path, rules)
-            self._inside[one] = path, rules
+            self._directories[one] = path, rules
         return path, rules
 
     def _enter(self, key: str, path: str, rules: Rules) -> Rules | None:
@@ -154,7 +158,7 @@ class Outside:
             return None if belongs_to_dfs(path, names) else rules.entering(path, names)
         except NotADirectoryError:
             return rules.entering(path, ())
-        except OSError as error:  # `walk` reports what exists
+        except OSError as error:  # if the directory exists, `walk` reports the error
             return rules.entering(path, ()) if error.errno in NO_SUCH_NAME else None
         except FileUnusable:
             return None
@@ -163,36 +167,38 @@ class Outside:
 async def rejoin(
     pairs: Sequence[Pair], root: Root, unknown: Iterable[str], others: Iterable[str] = ()
 ) -> tuple[list[Pair], set[str]]:
-    """Give each file the key that the store has for it under another name (`NameMapper`).
+    """Merge the pairs of a local file and a stored key whose names are only spelled differently (see `NameMapper`).
 
-    `unknown`: keys of what could not be read. Returned are also the keys that the store has for these under another
-    name; what it has there is not missing on disk, and left out. `others`: further keys and key folders that the store
-    has or had.
+    `unknown` are the keys of local paths that could not be read. `others` are further keys and key prefixes that the
+    cluster has or had.
+
+    Returns the pairs sorted by key, and the cluster's spellings of the `unknown` keys. Stored keys at or below those
+    are left out of the pairs, because they must not count as missing on disk.
     """
-    levels: Mapping[str, Level] = {}
+    listings: Mapping[str, Level] = {}
 
     async def names_in(folder: str) -> Level:
-        return levels.get(folder, {})
+        return listings.get(folder, {})
 
-    spelling = NameMapper(root, names_in)
-    odd = [*filter(spelling.may_differ, unknown)]
-    if not odd and not any(pair.entry is None and spelling.may_differ(pair.key) for pair in pairs):
+    name_mapper = NameMapper(root, names_in)
+    ambiguous = [*filter(name_mapper.may_differ, unknown)]
+    if not ambiguous and not any(pair.entry is None and name_mapper.may_differ(pair.key) for pair in pairs):
         return list(pairs), set()
     stored = {pair.key: pair for pair in pairs if pair.entry is not None}
-    levels = levels_of(chain(((key, pair.entry) for key, pair in stored.items()), ((key, None) for key in others)))
-    hidden = {(await spelling.find(key))[0] for key in odd}
+    listings = levels_of(chain(((key, pair.entry) for key, pair in stored.items()), ((key, None) for key in others)))
+    hidden = {(await name_mapper.find(key))[0] for key in ambiguous}
     joined: dict[str, Pair] = {}
     for pair in pairs:
         if pair.entry is None:
-            key, _ = await spelling.find(pair.key)
-            there = stored.get(key, Pair(key, None, None))
-            if there.found is not None or key in joined:  # another file has this key
-                there = Pair(pair.key, None, None)
-            joined[there.key] = there._replace(found=pair.found)
+            key, _ = await name_mapper.find(pair.key)
+            match = stored.get(key, Pair(key, None, None))
+            if match.found is not None or key in joined:  # another file has this key
+                match = Pair(pair.key, None, None)
+            joined[match.key] = match._replace(found=pair.found)
     found = (pair for pair in (stored | joined).values() if pair.found is not None or not is_in(pair.key, hidden))
     return sorted(found, key=lambda pair: pair.key), hidden
 
 
 def is_in(key: str, others: Collection[str]) -> bool:
-    """Whether this is one of these keys, or below one of them."""
+    """Return whether `key` equals one of `others` or lies below one of them."""
     return bool(others) and any(one in others for one in (key, *folders_above(key)))

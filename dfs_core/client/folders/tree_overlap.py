@@ -1,4 +1,4 @@
-"""What both sides of a comparison have in common: whether hardly anything is left of a folder."""
+"""Measure how many files both sides of a sync have in common, so that the delete guard can spot a mass deletion."""
 
 from __future__ import annotations
 
@@ -8,25 +8,27 @@ from collections.abc import Collection
 from dfs_core.client.filenames import folders_above, is_folder_key
 from dfs_core.client.folders.scan import Pair
 
-GONE_MIN = 10  # fewer files are an ordinary deletion, unless none is left
-_SHARE = 0.75
+GONE_MIN = 10  # removing fewer files is an ordinary deletion, unless no file is left
+_GONE_FRACTION = 0.75
 
 
 class Overlap:
-    """What a comparison has found: the folders of each side, and how much in them both sides have."""
+    """Statistics from a comparison: which directories exist on each side, and how many entries both sides share in
+    each.
+    """
 
     def __init__(self) -> None:
-        self.files = 0  # on both sides
-        self._folders: tuple[set[str], set[str]] = set(), set()  # on disk, and in the store
-        self._common: Counter[str] = Counter()  # files and folders directly in each folder
+        self.files = 0  # files that exist on both sides
+        self._folders: tuple[set[str], set[str]] = set(), set()  # directories on disk, and in the cluster
+        self._common: Counter[str] = Counter()  # per directory: direct children that both sides have
 
     def add(self, pair: Pair) -> None:
-        """Count one file, key, or entry of a folder."""
+        """Add one compared file or folder entry to the statistics."""
         key, found, entry = pair
         folder = key.rpartition("/")[0]
         is_common = found is not None and entry is not None and not is_folder_key(key)
         self.files += is_common
-        if is_common and folder in self._common:  # as nearly all are
+        if is_common and folder in self._common:  # fast path for nearly all files
             self._common[folder] += 1
             return
         for side, there in zip(self._folders, (found, entry), strict=True):
@@ -40,31 +42,36 @@ class Overlap:
                 return
 
     def has_files_below(self, folder: str) -> bool:
-        """Whether both sides have any file in common in this key folder."""
+        """Return whether any file below the key prefix `folder` exists on both sides."""
         return folder in self._common
 
     def are_stored_below(self, folder: str) -> bool:
-        """Whether the store has anything in this key folder."""
+        """Return whether the cluster has any key below the key prefix `folder`."""
         return folder in self._folders[1]
 
     def stored_folders(self) -> Collection[str]:
-        """All key folders that have anything."""
+        """Return all key prefixes below which the cluster has at least one key."""
         return self._folders[1]
 
     def are_few(self, gone: Collection[str], *, on_disk: bool) -> bool:
-        """Whether nearly nothing is left beside these keys, which one side has no more: the disk, or the store."""
+        """Return whether hardly anything is left besides the keys in `gone`, which suggests a missing disk or wrong
+        key.
+
+        `on_disk` says which side lacks these keys: the local directory (True) or the cluster (False).
+        """
         if not self.files:
             return True
-        if len(gone) < GONE_MIN or len(gone) <= _SHARE * (len(gone) + self.files):
+        if len(gone) < GONE_MIN or len(gone) <= _GONE_FRACTION * (len(gone) + self.files):
             return False
         folders = self._folders[0 if on_disk else 1]
         deletions = Counter(_highest_gone(key, folders) for key in gone)
         left = sum(self._common[folder] for folder in {above for key in deletions for above in folders_above(key)})
-        # Everything in a folder that is still there, but empty, looks like a missing disk, not like deleted folders.
+        # A deleted directory counts as one deletion, unless nothing is left next to it. An emptied parent looks like a
+        # missing disk, so then every file counts.
         count = sum(1 if key.rpartition("/")[0] in self._common else files for key, files in deletions.items())
-        return count > _SHARE * (count + left)
+        return count > _GONE_FRACTION * (count + left)
 
 
 def _highest_gone(key: str, folders: Collection[str]) -> str:
-    """The highest folder that is gone together with a file, or the file itself."""
+    """Return the topmost parent of `key` that is not in `folders` (and so was deleted too), or else `key` itself."""
     return next((above for above in reversed([key, *folders_above(key)]) if above not in folders), key)

@@ -1,8 +1,8 @@
-"""Synchronising again and again (`dfs-core sync --watch`).
+"""Sync a directory continuously (`dfs-core sync --watch`).
 
-Events of the file system and of the node name the keys to compare. Events may be lost: while the node restarts, or in a
-full queue. So everything is compared at the start, after each lost event that is noticed, and every COMPARE_ALL_S.
-Folders that cannot be watched are reported, and compared every COMPARE_BLIND_S.
+Events from the file system and from the node determine which keys to compare. Events can be lost, while the node
+restarts or when a queue overflows. The whole folder is therefore compared at the start, whenever a loss of events is
+detected, and every COMPARE_ALL_S. Directories that cannot be watched are reported, and polled every POLL_UNWATCHED_S.
 """
 
 from __future__ import annotations
@@ -31,62 +31,69 @@ if TYPE_CHECKING:
 
 COMPARE_ALL_S = 3600.0
 COMPARE_BLIND_S = 30.0
-_PATTERNS = (IGNORE_NAME, CACHE_NAME)
-_NAMED = 3
-_BLIND_PART = 10  # a comparison that takes long is repeated after so many times its duration
+_EXCLUDE_FILES = (IGNORE_NAME, CACHE_NAME)
+_NAMES_SHOWN = 3
+_POLL_FACTOR = 10  # the polling interval is at least this many times the duration of the last comparison
 _KEYS_MAX = 500  # with more changes, comparing everything is faster
-GATHER_S = 0.3  # for changes that come together; as long as their last comparison, if that took longer
+GATHER_S = 0.3  # wait for related changes this long, or as long as the last partial comparison took
 GATHER_S_MAX = 30.0
 _STATUS_S = 60.0
 RETRY_S = (1.0, 2.0, 5.0, 10.0, 30.0)
 
 
 class Changes:
-    """Keys that may have changed since they were last compared."""
+    """Collects the keys that may have changed since they were last compared."""
 
     def __init__(self) -> None:
         self._keys: set[str] = set()
         self._all = False
         self._error: DfsError | None = None
         self._event = asyncio.Event()
-        self.watched = asyncio.Event()  # changes on disk are noticed from now on, or an error is known
-        self.took_s = 0.0  # the last comparison
+        self.watched = asyncio.Event()  # set once local changes are being watched, or watching has failed
+        self.took_s = 0.0  # duration of the last comparison
         self.gather_s = GATHER_S  # how long `next` waits for further changes
-        self.named: set[str] | None = None  # all keys that events named before the last `next`. None: events were lost
+        self.named: set[str] | None = None  # the keys of all events up to the last `next`; None if events were lost
         self._lost = False
-        self.noticed: Callable[[], None] = lambda: None  # called with the first change that `next` has not returned
+        self.noticed: Callable[[], None] = lambda: None  # called for the first change after each `next`
 
     @property
     def are_there(self) -> bool:
-        """Whether `next` has something to return."""
+        """Whether any changes are waiting to be returned by `next`."""
         return self._event.is_set()
 
-    def _note(self) -> None:
+    def _signal(self) -> None:
         if not self._event.is_set():
             self._event.set()
             self.noticed()
 
     def add(self, key: str) -> None:
-        """This key, or something below it, has changed."""
+        """Record that `key`, or something below it, has changed."""
         self._keys.add(key)
         self._all |= len(self._keys) > _KEYS_MAX
-        self._note()
+        self._signal()
 
     def add_all(self, error: DfsError | None = None) -> None:
-        """Events were lost, because of `error` if given."""
+        """Request a comparison of the whole folder, usually because events were lost. `next` raises `error` if
+        given.
+        """
         self._all, self._lost, self._error = True, True, self._error or error
         if error is not None:
             self.watched.set()
-        self._note()
+        self._signal()
 
     def compared(self, took_s: float, *, whole: bool) -> None:
-        """A comparison has ended, after so long."""
+        """Adjust the debounce delay after a comparison that took `took_s` seconds. `whole` means a full comparison."""
         self.took_s = took_s
-        # One changed key may need a comparison of everything, as after each file that an editor saves.
+        # Even one changed key can require comparing the whole folder, possibly each time an editor saves a file.
+        # Waiting as long as that took limits comparisons to half of the time.
         self.gather_s = min(max(GATHER_S, 0.0 if whole else took_s), GATHER_S_MAX)
 
     async def next(self, timeout_s: float) -> set[str]:
-        """Wait for changes. Empty: everything must be compared. Raises the error that lost events."""
+        """Wait for changes and return their keys. An empty set means that the whole folder must be compared.
+
+        The set is also empty if `timeout_s` passes without a change. Raises the error that was passed to `add_all`, if
+        any.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._event.wait()
@@ -100,11 +107,11 @@ class Changes:
         return keys
 
 
-async def keep_synchronised(sync: Synchroniser, compared: Callable[[], None]) -> NoReturn:
-    """Synchronise until cancelled. `compared` is called after each run. Errors end only the first run.
+async def keep_synchronised(sync: Synchroniser, on_run_done: Callable[[], None]) -> NoReturn:
+    """Sync after every change until cancelled. `on_run_done` is called after each run.
 
-    Later ones, as from a node that restarts or a disk that is not mounted, are reported to the watcher once, and
-    everything is compared again.
+    An error in the first run is raised. A later error, for example from a restarting node or an unmounted disk, is
+    reported to the watcher once, and the whole folder is compared again until that succeeds.
     """
     failures, began = 0, False
     loop = asyncio.get_running_loop()
@@ -116,8 +123,8 @@ async def keep_synchronised(sync: Synchroniser, compared: Callable[[], None]) ->
                 while True:
                     await sync.run(keys, changes.named)
                     changes.compared(sync.took_s, whole=not keys)
-                    sync.options = sync.options._replace(confirmed=0)  # a disk may be unmounted later
-                    compared()
+                    sync.options = sync.options._replace(confirmed=0)  # `--yes` must not cover a disk unmounted later
+                    on_run_done()
                     if not keys:
                         deadline = loop.time() + COMPARE_ALL_S
                     failures, began = 0, True
@@ -133,17 +140,21 @@ async def keep_synchronised(sync: Synchroniser, compared: Callable[[], None]) ->
 
 @contextlib.asynccontextmanager
 async def watched(
-    sync: Synchroniser, store: Callable[[], AsyncGenerator[Message, None]] | None = None
+    sync: Synchroniser, cluster_events: Callable[[], AsyncGenerator[Message, None]] | None = None
 ) -> AsyncIterator[Changes]:
-    """The changes from now on, on the sides that lead. `store`: the node's events; by default `Client.watch`."""
+    """Watch for changes during the block, and yield the object that collects them.
+
+    Only the sides from which the sync copies are watched. `cluster_events` opens the node's event stream; the default
+    is `Client.watch`.
+    """
     changes = Changes()
-    store = store or partial(sync.client.watch, _STATUS_S, _STATUS_S)
+    cluster_events = cluster_events or partial(sync.client.watch, _STATUS_S, _STATUS_S)
     direction = sync.options.policy.leads
     tasks = []
     if direction is not Direction.DOWN:
         tasks.append(asyncio.create_task(_watch_folder(sync, changes)))
     if direction is not Direction.UP:
-        tasks.append(asyncio.create_task(_watch_store(sync, changes, store)))
+        tasks.append(asyncio.create_task(_watch_cluster(sync, changes, cluster_events)))
     try:
         if direction is not Direction.DOWN:
             await changes.watched.wait()
@@ -154,8 +165,8 @@ async def watched(
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
-class _Places:
-    """The paths and keys of a folder that is watched."""
+class _WatchedTree:
+    """A watched directory tree: maps its paths to keys, and lists the subdirectories to watch."""
 
     def __init__(self, sync: Synchroniser, folder: Path) -> None:
         self.root = Root(str(folder), sync.root.key, folder=True)
@@ -163,18 +174,21 @@ class _Places:
         self._how = Walked(excluded=sync.options.excluded)
 
     def key(self, path: Path) -> str:
-        """What to compare after a change of this path. Files with patterns concern all of their folder."""
-        if path.name in _PATTERNS:
+        """Return the key to compare after `path` has changed.
+
+        For a file that controls exclusion, such as `.dfsignore`, this is the key of its whole directory.
+        """
+        if path.name in _EXCLUDE_FILES:
             path = path.parent
         return "/".join((self.root.key, *map(key_part, path.relative_to(self.folder).parts)))
 
-    def inside(self, folder: Path) -> Iterator[Path]:
-        """A folder and all folders in it that are not excluded. Blocks."""
+    def directories(self, folder: Path) -> Iterator[Path]:
+        """Yield `folder` and all its subdirectories, except for excluded ones. Does blocking I/O."""
         key, rules = self.key(folder), None
         if folder != self.folder:
-            outside = Outside(self.root, self._how)
-            rules = outside.folder(key.rpartition("/")[0])[1]
-            if rules is None or outside.folder(key)[1] is None:
+            ignored = Outside(self.root, self._how)
+            rules = ignored.folder(key.rpartition("/")[0])[1]
+            if rules is None or ignored.folder(key)[1] is None:
                 return
         yield from map(Path, folders_in(Root(str(folder), key, folder=True), self._how, rules))
 
@@ -183,90 +197,94 @@ async def _watch_folder(sync: Synchroniser, changes: Changes) -> None:
     folder = Path(await asyncio.to_thread(os.path.realpath, sync.root.path))
     watch = _watch_on_linux if sys.platform == "linux" else _watch_elsewhere
     try:
-        await watch(_Places(sync, folder), changes, sync.watcher.noted)
-    except OSError as error:  # the folder is gone
+        await watch(_WatchedTree(sync, folder), changes, sync.watcher.noted)
+    except OSError as error:  # the directory is gone
         changes.add_all(FileUnusable(str(folder), f"cannot be watched: {error.strerror or error}"))
     finally:
         changes.watched.set()
 
 
-async def _watch_on_linux(places: _Places, changes: Changes, noted: Callable[[str, str], None]) -> None:
+async def _watch_on_linux(tree: _WatchedTree, changes: Changes, noted: Callable[[str, str], None]) -> None:
     from dfs_core.client.folders.inotify import FolderEvents  # only --watch needs it
 
-    told: set[str] = set()
+    reported: set[str] = set()
 
-    def tell(events: FolderEvents) -> None:
-        if reasons := set(events.blind.values()) - told:
-            told.update(reasons)
-            noted(str(places.folder), _blind_text(events.blind))
+    def report_unwatched(events: FolderEvents) -> None:
+        if reasons := set(events.blind.values()) - reported:
+            reported.update(reasons)
+            noted(str(tree.folder), _unwatched_warning(events.blind))
 
     while True:
-        events = await asyncio.to_thread(FolderEvents, places.folder, places.inside)
+        events = await asyncio.to_thread(FolderEvents, tree.folder, tree.directories)
         changes.watched.set()
         try:
-            await _take_events(events, places, changes, tell)
+            await _process_events(events, tree, changes, report_unwatched)
         finally:
             events.close()
         changes.add_all()
 
 
-async def _take_events(
-    events: FolderEvents, places: _Places, changes: Changes, tell: Callable[[FolderEvents], None]
+async def _process_events(
+    events: FolderEvents, tree: _WatchedTree, changes: Changes, report_unwatched: Callable[[FolderEvents], None]
 ) -> None:
-    """Returns when the folder must be watched anew: it was replaced, or a file system was mounted or unmounted."""
+    """Add inotify events to `changes`, and poll the directories that cannot be watched.
+
+    Returns when the watches must be set up again: the directory was replaced, or a file system was mounted or
+    unmounted.
+    """
     loop, ready = asyncio.get_running_loop(), asyncio.Event()
     if events.fileno() >= 0:
         loop.add_reader(events.fileno(), ready.set)
-    look_at = loop.time() + COMPARE_BLIND_S
+    poll_at = loop.time() + COMPARE_BLIND_S
     ended = False
     try:
         while not ended:
-            tell(events)
+            report_unwatched(events)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout_at(look_at):
+                async with asyncio.timeout_at(poll_at):
                     await ready.wait()
             ready.clear()
-            looks = loop.time() >= look_at
-            paths, lost, ended = await asyncio.to_thread(events.read, everywhere=looks)
-            if looks:
-                look_at = loop.time() + max(COMPARE_BLIND_S, _BLIND_PART * changes.took_s)
+            should_poll = loop.time() >= poll_at
+            paths, lost, ended = await asyncio.to_thread(events.read, everywhere=should_poll)
+            if should_poll:
+                poll_at = loop.time() + max(COMPARE_BLIND_S, _POLL_FACTOR * changes.took_s)
             if lost:
                 changes.add_all()
             for path in paths:
-                if path.name in _PATTERNS:
+                if path.name in _EXCLUDE_FILES:
                     await asyncio.to_thread(events.watch, path.parent)
                 if not is_partial(path.name):
-                    changes.add(places.key(path))
+                    changes.add(tree.key(path))
     finally:
         if events.fileno() >= 0:
             loop.remove_reader(events.fileno())
 
 
-def _blind_text(blind: Mapping[Path, str]) -> str:
-    """What is not watched, and how to mend it."""
-    names = ", ".join(str(path) for path in sorted(blind)[:_NAMED])
-    more = f" and {len(blind) - _NAMED:,} more folders" if len(blind) > _NAMED else ""
-    reasons = "; ".join(sorted(set(blind.values())))
-    return f"{names}{more}: not watched, but compared every {COMPARE_BLIND_S:.0f} s: {reasons}"
+def _unwatched_warning(unwatched: Mapping[Path, str]) -> str:
+    """Format a warning that names the directories that cannot be watched, with the reasons and any remedy."""
+    names = ", ".join(str(path) for path in sorted(unwatched)[:_NAMES_SHOWN])
+    more = f" and {len(unwatched) - _NAMES_SHOWN:,} more directories" if len(unwatched) > _NAMES_SHOWN else ""
+    reasons = "; ".join(sorted(set(unwatched.values())))
+    return f"{names}{more}: not watched for changes, so compared every {COMPARE_BLIND_S:.0f} s: {reasons}"
 
 
-async def _watch_elsewhere(places: _Places, changes: Changes, noted: Callable[[str, str], None]) -> None:
+async def _watch_elsewhere(tree: _WatchedTree, changes: Changes, noted: Callable[[str, str], None]) -> None:
     from watchfiles import awatch
 
     changes.watched.set()
-    async for found in awatch(places.folder, watch_filter=None):
+    async for found in awatch(tree.folder, watch_filter=None):
         for path in (Path(name) for _, name in found):
-            if path == places.folder:
+            if path == tree.folder:
                 changes.add_all()
             elif not is_partial(path.name):
-                changes.add(places.key(path))
+                changes.add(tree.key(path))
 
 
-async def _watch_store(
-    sync: Synchroniser, changes: Changes, store: Callable[[], AsyncGenerator[Message, None]]
+async def _watch_cluster(
+    sync: Synchroniser, changes: Changes, cluster_events: Callable[[], AsyncGenerator[Message, None]]
 ) -> None:
     try:
-        async with contextlib.aclosing(store()) as events:
+        async with contextlib.aclosing(cluster_events()) as events:
             async for event in events:
                 if isinstance(event, EventsDropped):
                     changes.add_all()

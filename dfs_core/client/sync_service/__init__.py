@@ -1,5 +1,5 @@
-"""Folders that are kept the same with the store, after each start of the machine (`dfs-core folder`).
+"""The background service that keeps local folders in sync with the cluster across reboots (`dfs-core folder`).
 
-`listed` has the list that a person makes, `state` what is known of each folder, and `runner` the process that keeps all
-of them the same. The process only reads the list, and is the only one that writes the states.
+`config` holds the user's list of synced folders, `state` the status of each folder, and `daemon` the process that syncs
+them all. The daemon only reads the list, and it is the only writer of the state files.
 """

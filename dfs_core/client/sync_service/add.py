@@ -1,4 +1,4 @@
-"""Adding a folder to the list: what cannot be right is refused, and what is hardly meant is asked about."""
+"""Add a folder to the list of synced folders. Invalid choices are rejected, and likely mistakes produce a warning."""
 
 from __future__ import annotations
 
@@ -21,15 +21,19 @@ from dfs_core.client.tree import has_files
 from dfs_core.errors import FileUnusable, InvalidInput
 from dfs_core.model.ids import check_key
 
-_MEET = {
-    "both": "each gets those of the other, and both versions of what differs",
-    "up": "the store gets those of the folder, also where they differ, and keeps its others",
-    "down": "the folder gets those of the store, and keeps its own, also where they differ",
+_FIRST_SYNC_NOTES = {
+    "both": "each side gets the other's files; where a file differs, both versions are kept",
+    "up": "local files are uploaded and replace stored ones that differ; other stored files stay",
+    "down": "stored files are downloaded; local files are kept, as conflict copies where they differ",
 }
 
 
 class Examined(NamedTuple):
-    """A folder that can be added. `doubt`: why it is hardly meant, or empty. `note`: what will happen at first."""
+    """A folder that passed the checks for being added to the list of synced folders.
+
+    `warning` explains why adding it is probably a mistake, and `note` describes what the first sync will do. Both may
+    be empty.
+    """
 
     folder: SyncedFolder
     doubt: str = ""
@@ -37,86 +41,103 @@ class Examined(NamedTuple):
 
 
 def key_of(path: Path) -> str:
-    """The key folder that a folder gets if none is named."""
+    """Return the default key prefix for a synced directory: its name, after resolving symlinks."""
     return key_part(Path(os.path.realpath(path)).name)
 
 
-async def examine(client: Client, wanted: SyncedFolder, at: Path | None = None) -> Examined:
-    """Look at both sides. `wanted`: its id is chosen here. InvalidInput, FileUnusable: it cannot be added."""
-    path, key = Path(wanted.path), check_key(wanted.key.rstrip("/"))
-    is_there = await asyncio.to_thread(_check_folder, wanted)
-    await asyncio.to_thread(lambda: check_new(listed(at), wanted.path, key))
+async def examine(client: Client, requested: SyncedFolder, config_dir: Path | None = None) -> Examined:
+    """Check the local directory and the key prefix of a folder that the user wants to sync, and assign it an id.
+
+    Raises InvalidInput if the key is invalid or the folder overlaps one that is already synced. Raises FileUnusable if
+    the directory cannot be used.
+    """
+    path, key = Path(requested.path), check_key(requested.key.rstrip("/"))
+    exists_locally = await asyncio.to_thread(_check_folder, requested)
+    await asyncio.to_thread(lambda: check_new(listed(config_dir), requested.path, key))
     key, is_stored = await find_folder(client, key)
     cluster = (await lasting(client.status)).cluster
     found = msgspec.structs.replace(
-        wanted, id=secrets.token_hex(4), key=key, cluster=cluster, added_ms=now_ms(), path=str(path)
+        requested, id=secrets.token_hex(4), key=key, cluster=cluster, added_ms=now_ms(), path=str(path)
     )
-    doubt = note = ""
-    has_own = await asyncio.to_thread(has_files, path)
+    warning = note = ""
+    has_local_files = await asyncio.to_thread(has_files, path)
     if not is_stored:
         if other := await _other_case(client, key):
-            doubt = f"the store has {other}/, and no {key}/"
-        elif not is_there:
-            doubt = f"there is neither a folder {path} nor {key}/ in the store; is a name mistyped?"
-        elif wanted.direction == "down":
-            doubt = f"there is no {key}/ in the store yet; is the name mistyped?"
-    elif has_own:
-        note = f"{path} and {key}/ both have files: {_MEET[wanted.direction]}"
-    if not doubt and await asyncio.to_thread(_has_home, path):
-        doubt = (
-            f"{path} also has the settings and caches of your programs, which change all the time. It is better to add"
-            " folders in it, such as Documents"
+            warning = f"the cluster has no {key}/, but it has {other}/"
+        elif not exists_locally:
+            warning = f"neither the directory {path} nor {key}/ in the cluster exists; is a name mistyped?"
+        elif requested.direction == "down":
+            warning = f"there is no {key}/ in the cluster yet; is the name mistyped?"
+    elif has_local_files:
+        note = f"{path} and {key}/ both have files: {_FIRST_SYNC_NOTES[requested.direction]}"
+    if not warning and await asyncio.to_thread(_contains_home, path):
+        warning = (
+            f"{path} contains the settings and caches of your programs, which change all the time. It is better to add"
+            " folders inside it, such as Documents"
         )
-    return Examined(found, doubt, note)
+    return Examined(found, warning, note)
 
 
-def _check_folder(wanted: SyncedFolder) -> bool:
-    """Whether the folder exists. Blocks."""
-    path = Path(wanted.path)
-    Rules.of(wanted.path, Excluded(wanted.excludes, wanted.exclude_caches, wanted.includes))
+def _check_folder(requested: SyncedFolder) -> bool:
+    """Validate the local directory and the exclude patterns, and return whether the directory exists.
+
+    Raises FileUnusable if it is not a directory, lacks the needed permissions, or is missing although the sync only
+    uploads. Does blocking I/O.
+    """
+    path = Path(requested.path)
+    Rules.of(requested.path, Excluded(requested.excludes, requested.exclude_caches, requested.includes))
     if not os.path.lexists(path):
-        if wanted.direction == "up":
-            raise FileUnusable(wanted.path, "does not exist")
+        if requested.direction == "up":
+            raise FileUnusable(requested.path, "does not exist")
         return False
     if not path.is_dir():
-        raise FileUnusable(wanted.path, "is not a folder; choose the one in which it is")
-    needed = os.R_OK | os.X_OK | (0 if wanted.direction == "up" else os.W_OK)
+        raise FileUnusable(requested.path, "is not a directory; add the directory that contains it")
+    needed = os.R_OK | os.X_OK | (0 if requested.direction == "up" else os.W_OK)
     if not os.access(path, needed):
-        raise FileUnusable(wanted.path, "your user may not read it" if wanted.direction == "up" else "is read-only")
+        raise FileUnusable(
+            requested.path, "you do not have permission to read it" if requested.direction == "up" else "is read-only"
+        )
     return True
 
 
-def _has_home(path: Path) -> bool:
-    """Whether the user's home folder is this one, or in it. Blocks."""
+def _contains_home(path: Path) -> bool:
+    """Return whether `path` is the user's home directory or contains it. Does blocking I/O."""
     home = os.path.expanduser("~")  # noqa: PTH111 - pathlib raises where there is none
     return home != "~" and Path(os.path.realpath(home)).is_relative_to(os.path.realpath(path))
 
 
 async def _other_case(client: Client, key: str) -> str:
-    """A key folder whose name differs from `key` only in upper and lower case."""
+    """Return a key prefix in the cluster that differs from `key` only in case, or "" if there is none."""
     above, slash, _ = key.rpartition("/")
     page = await client.list_level(f"{above}{slash}")
     folders = (name.rstrip("/") for name in page.folders)
     return next((name for name in folders if name.casefold() == key.casefold()), "")
 
 
-def add(folder: SyncedFolder, at: Path | None = None) -> None:
-    """List an examined folder, and make it if it does not exist. Blocks. InvalidInput: another one is in the way."""
-    with changing(at) as folders:
+def add(folder: SyncedFolder, config_dir: Path | None = None) -> None:
+    """Add a folder that `examine` has checked to the list, and create its directory if necessary.
+
+    Raises InvalidInput if it overlaps a folder that is already synced, and FileUnusable if the directory cannot be
+    created. Does blocking I/O.
+    """
+    with changing(config_dir) as folders:
         check_new(folders, folder.path, folder.key)
         try:
             Path(folder.path).mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            raise FileUnusable(folder.path, f"cannot be made: {error.strerror}") from error
-        known = SyncBase(folder.cluster, Path(folder.path), folder.key)  # by `sync`, or when it was listed before
-        known.begin_anew()
-        known.close()
+            raise FileUnusable(folder.path, f"cannot be created: {error.strerror}") from error
+        sync_base = SyncBase(folder.cluster, Path(folder.path), folder.key)  # may exist from an earlier sync
+        sync_base.begin_anew()
+        sync_base.close()
         folders.append(folder)
 
 
 def wanted_folder(path: Path, key: str, **options: object) -> SyncedFolder:
-    """What `examine` takes. InvalidInput: the folder has no name to use as its key."""
-    whole = os.path.abspath(path)  # noqa: PTH100 - without following links
-    if not (key or key_of(Path(whole))):
-        raise InvalidInput(f"{whole} has no name of its own: name the key, too")
-    return msgspec.convert({"id": "", "path": whole, "key": key or key_of(Path(whole)), **options}, SyncedFolder)
+    """Build the `SyncedFolder` to pass to `examine`. An empty `key` defaults to the name of the directory.
+
+    Raises InvalidInput if `key` is empty and the directory has no name.
+    """
+    absolute = os.path.abspath(path)  # noqa: PTH100 - without following symlinks
+    if not (key or key_of(Path(absolute))):
+        raise InvalidInput(f"{absolute} has no name that could serve as the key: give a KEY as well")
+    return msgspec.convert({"id": "", "path": absolute, "key": key or key_of(Path(absolute)), **options}, SyncedFolder)

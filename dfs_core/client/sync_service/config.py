@@ -1,7 +1,7 @@
-"""The list of synchronised folders, one for each user of a machine.
+"""The list of synced folders. Each user of a machine has their own.
 
-It is one JSON document, always replaced as a whole. Whoever has changed it wakes the runner by a signal. As long as it
-runs, the runner holds the lock of the file with its process id.
+The list is one JSON file that is always replaced as a whole. A process that changes it wakes the sync daemon with a
+signal. The daemon holds a lock on its pid file for as long as it runs.
 """
 
 from __future__ import annotations
@@ -24,11 +24,14 @@ from dfs_core.util.format import shell_word
 
 LIST_NAME, LOCK_NAME, RUNNER_NAME = "folders.json", "lock", "runner"
 WAKE = signal.SIGUSR1
-ID_LEAST = 4  # characters that stand for an id: fewer may be the name of a folder that is not listed
+ID_LEAST = 4  # minimum length of an id prefix; a shorter one could be the name of a folder that is not listed
 
 
 class NodeTarget(msgspec.Struct, frozen=True):
-    """The node that a folder uses, as the options of commands name it. All empty: the usual one of this machine."""
+    """The node that a synced folder connects to, as given by the command line options.
+
+    If all fields are empty, the machine's default node is used.
+    """
 
     data_dir: str = ""
     control: str = ""
@@ -37,10 +40,11 @@ class NodeTarget(msgspec.Struct, frozen=True):
 
 
 class FolderRequest(msgspec.Struct, frozen=True):
-    """What the user wants of a folder, once.
+    """A one-time request from the user to the sync daemon about one folder.
 
-    `act`: "run" compares everything now, "remove" removes what is gone on one side from the other, and "keep" brings it
-    back. `about`: the questions that this answers (`Question.about`).
+    `act` is "run" (compare everything now), "remove" (remove the files that are missing on one side from the other side
+    too) or "keep" (copy them back). `about` identifies the questions that the request answers (`Question.about`).
+    `at_ms` is the time of the request, or 0 for no request.
     """
 
     at_ms: int = 0
@@ -49,7 +53,11 @@ class FolderRequest(msgspec.Struct, frozen=True):
 
 
 class SyncedFolder(msgspec.Struct, frozen=True):
-    """A folder of this machine and its key folder. The fields after `key` are those of `sync`."""
+    """The configuration of one synced folder: a local directory, its key prefix, and the options of `sync`.
+
+    `reach` is the node to connect to, and `wish` is the user's latest request. The field names are those in
+    `folders.json`.
+    """
 
     id: str
     path: str
@@ -68,13 +76,19 @@ class SyncedFolder(msgspec.Struct, frozen=True):
 
 
 def place() -> Path:
-    """The folder with the list and the states. ConfigError: there is no home folder."""
+    """Return the directory that holds the list of synced folders and their state files.
+
+    Raises ConfigError if the user has no home directory.
+    """
     return home() / "client" / "synced"
 
 
-def listed(at: Path | None = None) -> list[SyncedFolder]:
-    """All folders, in the order in which they were added. Blocks. ConfigError: the list cannot be read."""
-    path = (at or place()) / LIST_NAME
+def listed(config_dir: Path | None = None) -> list[SyncedFolder]:
+    """Read the list of synced folders, in the order in which they were added. Does blocking I/O.
+
+    Raises ConfigError if the file is unreadable or damaged.
+    """
+    path = (config_dir or place()) / LIST_NAME
     try:
         return msgspec.convert(json.loads(path.read_bytes()), type=list[SyncedFolder])
     except FileNotFoundError:
@@ -86,26 +100,35 @@ def listed(at: Path | None = None) -> list[SyncedFolder]:
 
 
 @contextlib.contextmanager
-def changing(at: Path | None = None) -> Iterator[list[SyncedFolder]]:
-    """The list, to be changed by one process at a time; afterwards it is saved, and the runner told. Blocks."""
-    folder = at or place()
+def changing(config_dir: Path | None = None) -> Iterator[list[SyncedFolder]]:
+    """Lock the list of synced folders and yield it for editing. On exit, save any changes and wake the daemon.
+
+    Raises ConfigError if the list cannot be read or written. Does blocking I/O.
+    """
+    directory = config_dir or place()
     try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with (folder / LOCK_NAME).open("w") as lock:
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with (directory / LOCK_NAME).open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            folders = listed(folder)
+            folders = listed(directory)
             before = list(folders)
             yield folders
             if folders != before:
-                replace_file(folder / LIST_NAME, msgspec.to_builtins(folders), durable=True)
-                sync_path(folder)
+                replace_file(directory / LIST_NAME, msgspec.to_builtins(folders), durable=True)
+                sync_path(directory)
     except OSError as error:
-        raise ConfigError(f"the list of folders cannot be changed: {folder}: {error.strerror or error}") from error
-    wake(folder)
+        raise ConfigError(
+            f"the list of synced folders cannot be changed: {directory}: {error.strerror or error}"
+        ) from error
+    wake(directory)
 
 
 def replace_file(path: Path, document: object, *, durable: bool = False) -> None:
-    """Write JSON, also with names that are not UTF-8 (lone surrogates), which msgspec refuses. Blocks. OSError."""
+    """Atomically replace `path` with `document` as JSON. With `durable`, fsync the data before the rename.
+
+    Uses the `json` module because msgspec rejects file names that are not UTF-8 (lone surrogates). Raises OSError if
+    writing fails. Does blocking I/O.
+    """
     temporary = path.with_suffix(".new")
     temporary.write_text(json.dumps(document), encoding="ascii")
     if durable:
@@ -114,13 +137,16 @@ def replace_file(path: Path, document: object, *, durable: bool = False) -> None
 
 
 @contextlib.contextmanager
-def running(at: Path) -> Iterator[bool]:
-    """Be the runner of this list until the end of the block. Yields False if another process is. Blocks."""
-    at.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with (at / RUNNER_NAME).open("a+") as lock:
-        give_up_at = time.monotonic() + 1.0
-        while not _locks(lock.fileno()):  # `runner_pid` holds it for a moment
-            if time.monotonic() >= give_up_at:
+def running(config_dir: Path) -> Iterator[bool]:
+    """Lock the daemon's pid file and write this process's id to it. The lock is held until the block ends.
+
+    Yields True, or False if another daemon holds the lock. Does blocking I/O.
+    """
+    config_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+    with (config_dir / RUNNER_NAME).open("a+") as lock:
+        deadline = time.monotonic() + 1.0
+        while not _try_lock(lock.fileno()):  # `daemon_pid` holds the lock briefly
+            if time.monotonic() >= deadline:
                 yield False
                 return
             time.sleep(0.05)
@@ -130,7 +156,7 @@ def running(at: Path) -> Iterator[bool]:
         yield True
 
 
-def _locks(file: int, how: int = fcntl.LOCK_EX) -> bool:
+def _try_lock(file: int, how: int = fcntl.LOCK_EX) -> bool:
     try:
         fcntl.flock(file, how | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -138,17 +164,17 @@ def _locks(file: int, how: int = fcntl.LOCK_EX) -> bool:
     return True
 
 
-def runner_pid(at: Path | None = None) -> int:
-    """The process that keeps the folders the same; 0: none does. Blocks."""
-    with contextlib.suppress(OSError, ValueError), ((at or place()) / RUNNER_NAME).open() as lock:
-        if not _locks(lock.fileno(), fcntl.LOCK_SH):
+def runner_pid(config_dir: Path | None = None) -> int:
+    """Return the process id of the running sync daemon, or 0 if there is none. Does blocking I/O."""
+    with contextlib.suppress(OSError, ValueError), ((config_dir or place()) / RUNNER_NAME).open() as lock:
+        if not _try_lock(lock.fileno(), fcntl.LOCK_SH):
             return int(lock.read())
     return 0
 
 
-def wake(at: Path | None = None) -> bool:
-    """Let the runner look into the list. False: there is none."""
-    pid = runner_pid(at)
+def wake(config_dir: Path | None = None) -> bool:
+    """Signal the sync daemon to reload the list of folders. Return False if no daemon is running."""
+    pid = runner_pid(config_dir)
     if pid:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, WAKE)
@@ -160,47 +186,54 @@ def now_ms() -> int:
 
 
 def wishing(folder: SyncedFolder, act: str, about: tuple[str, ...] = ()) -> SyncedFolder:
-    """The folder with a wish that is later than its last one, also if the clock was set back."""
+    """Return a copy of `folder` that is not paused and carries a new request for the daemon.
+
+    The request's timestamp is always later than the previous request's, even if the clock was set back.
+    """
     at_ms = max(now_ms(), folder.wish.at_ms + 1)
     return msgspec.structs.replace(folder, paused=False, wish=FolderRequest(at_ms, act, about))
 
 
 def find(folders: list[SyncedFolder], name: str) -> int:
-    """The position of a folder, given by its path, its key or the beginning of its id. NotFound."""
+    """Return the index of the folder that `name` identifies by its path, its key or a prefix of its id.
+
+    Raises NotFound if `name` does not identify exactly one folder.
+    """
     path = os.path.realpath(Path(name).expanduser())
-    for known in (
-        [at for at, one in enumerate(folders) if os.path.realpath(one.path) == path],
-        [at for at, one in enumerate(folders) if one.key == name.rstrip("/")],
-        [at for at, one in enumerate(folders) if len(name) >= ID_LEAST and one.id.startswith(name)],
+    for matches in (
+        [index for index, one in enumerate(folders) if os.path.realpath(one.path) == path],
+        [index for index, one in enumerate(folders) if one.key == name.rstrip("/")],
+        [index for index, one in enumerate(folders) if len(name) >= ID_LEAST and one.id.startswith(name)],
     ):
-        if len(known) == 1:
-            return known[0]
-    raise NotFound(f"{name} is not in the list of folders; 'dfs-core folder list' shows it")
+        if len(matches) == 1:
+            return matches[0]
+    raise NotFound(f"{name} is not a synced folder; 'dfs-core folder list' shows all of them")
 
 
 def check_new(folders: list[SyncedFolder], path: str, key: str) -> None:
-    """InvalidInput: the folder cannot be listed beside the others, since two would do the same work. Blocks."""
+    """Raise InvalidInput if a new folder's `path` or `key` overlaps the path or key of a synced folder.
+
+    Two workers would otherwise sync the same files. Does blocking I/O.
+    """
     new = Path(os.path.realpath(path))
     for one in folders:
         old = Path(os.path.realpath(one.path))
         shown = shell_word(one.path)
         if old == new:
             if one.key == key:
-                raise InvalidInput(f"{one.path} is listed already; 'dfs-core folder list' shows how it is")
+                raise InvalidInput(f"{one.path} is already synced; 'dfs-core folder list' shows its status")
             raise InvalidInput(
-                f"{one.path} is already kept the same with {one.key}/; 'dfs-core folder remove {shown}' ends that"
+                f"{one.path} is already synced with {one.key}/; 'dfs-core folder remove {shown}' stops syncing it"
             )
         if new.is_relative_to(old):
-            raise InvalidInput(
-                f"{path} is in {one.path}, which is already kept the same with {one.key}/, with all in it"
-            )
+            raise InvalidInput(f"{path} is inside {one.path}, all of which is already synced with {one.key}/")
         if old.is_relative_to(new):
             raise InvalidInput(
-                f"{one.path} is in {path}, and already kept the same with {one.key}/; 'dfs-core folder remove {shown}'"
-                " ends that, and keeps all files"
+                f"{one.path} is inside {path} and is already synced with {one.key}/; 'dfs-core folder remove {shown}'"
+                " stops syncing it and keeps all files"
             )
         if one.key == key or one.key.startswith(f"{key}/") or key.startswith(f"{one.key}/"):
             raise InvalidInput(
-                f"{one.path} is already kept the same with {one.key}/: give this folder a key of its own, such as"
+                f"{one.path} is already synced with {one.key}/: give this folder a key of its own, such as"
                 f" {Path(path).name}"
             )

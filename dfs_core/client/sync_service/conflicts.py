@@ -1,4 +1,8 @@
-"""Two versions of one file: `sync` keeps both, the other one under a name with the date and the machine."""
+"""Resolve sync conflicts.
+
+When a file was changed on both sides, `sync` keeps both versions. One becomes a conflict copy, whose name includes the
+date and the host name.
+"""
 
 from __future__ import annotations
 
@@ -13,19 +17,21 @@ Kept = Literal["current", "copy", "both"]
 
 
 def original_of(copy: Path) -> Path:
-    """The file with the usual name. It may be gone."""
+    """Return the path of the file that `copy` is a conflict copy of. That file may no longer exist."""
     return copy.with_name(original_name(copy.name) or copy.name)
 
 
 def choose(copy: Path, kept: Kept) -> Path:
-    """Keep the file that has the usual name, the copy under that name, or both. Blocks. FileUnusable.
+    """Resolve a conflict by keeping the original file ("current"), the conflict copy ("copy"), or "both".
 
-    What is given up stays in the history of its key. Returns the path that was kept, or of the copy with `both`.
+    A kept copy takes the original name; with "both", it gets a numbered variant of that name. The discarded version
+    stays in the history of its key. Returns the path of the kept file, or the copy's new path with "both". Raises
+    FileUnusable if a file is missing or cannot be changed. Does blocking I/O.
     """
     current = original_of(copy)
     try:
         if kept == "current":
-            current.lstat()  # it may have been deleted meanwhile
+            current.lstat()  # fail if it was deleted in the meantime
             copy.unlink()
         elif kept == "copy":
             copy.replace(current)

@@ -1,4 +1,4 @@
-"""The nodes that synchronised folders use: one client and one request for events for all folders of a node."""
+"""The sync daemon's connections to nodes. All folders that use the same node share one client and one event stream."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dfs_core.paths import operator_dir
 
 
 class Connection:
-    """A client, and the changes of the store for several readers."""
+    """A client for one node, whose stream of key change events is shared by several readers."""
 
     def __init__(self, client: Client) -> None:
         self.client = client
@@ -23,7 +23,7 @@ class Connection:
         self._reading: asyncio.Task[None] | None = None
 
     async def changes(self) -> AsyncGenerator[Message, None]:
-        """The KeyChanged and EventsDropped of `Client.watch`, from now on. Errors as there."""
+        """Yield the KeyChanged and EventsDropped events from now on. Raises the same errors as `Client.watch`."""
         events: asyncio.Queue[Message | DfsError | None] = asyncio.Queue()
         self._readers.add(events)
         if self._reading is None:
@@ -45,40 +45,47 @@ class Connection:
             async with contextlib.aclosing(self.client.watch(WATCH_S_MAX, WATCH_S_MAX)) as events:
                 async for event in events:
                     if isinstance(event, KeyChanged | EventsDropped):
-                        self._tell(event)
+                        self._broadcast(event)
         except DfsError as error:
             end = error
-        self._reading = None  # the next reader begins anew
-        self._tell(end)
+        self._reading = None  # the next reader opens a new stream
+        self._broadcast(end)
 
-    def _tell(self, event: Message | DfsError | None) -> None:
+    def _broadcast(self, event: Message | DfsError | None) -> None:
         for reader in self._readers:
             reader.put_nowait(event)
 
 
 class Connections:
-    """Those that are open, by what the folders name."""
+    """A pool with one open `Connection` per node that synced folders use."""
 
     def __init__(self) -> None:
         self._open: dict[NodeTarget, Connection] = {}
         self._opening = asyncio.Lock()
 
-    async def get(self, reach: NodeTarget) -> Connection:
-        """A connection, which dials again by itself. NodeNotRunning, PeerUnreachable, ConfigError."""
+    async def get(self, target: NodeTarget) -> Connection:
+        """Return the connection to `target`, opening it on first use. It reconnects automatically after that.
+
+        Raises the errors of `connect` if it cannot be opened.
+        """
         async with self._opening:
-            if reach not in self._open:
-                self._open[reach] = Connection(await connect(reach))
-            return self._open[reach]
+            if target not in self._open:
+                self._open[target] = Connection(await connect(target))
+            return self._open[target]
 
     async def close(self) -> None:
-        """Close all."""
+        """Close all connections."""
         for connection in self._open.values():
             await connection.client.close()
         self._open.clear()
 
 
-async def connect(reach: NodeTarget) -> Client:
-    """A client of this node. NodeNotRunning, PeerUnreachable, ConfigError."""
-    if reach.connect or reach.operator_dir:
-        return await Client.connect_tls(reach.operator_dir or operator_dir(), reach.connect, moves=True)
-    return await Client.connect(reach.control or None, data_dir=reach.data_dir or None)
+async def connect(target: NodeTarget) -> Client:
+    """Connect to the node `target` and return the client.
+
+    Raises NodeNotRunning or PeerUnreachable if the node cannot be reached, and ConfigError if the settings or
+    credentials for it are unusable.
+    """
+    if target.connect or target.operator_dir:
+        return await Client.connect_tls(target.operator_dir or operator_dir(), target.connect, moves=True)
+    return await Client.connect(target.control or None, data_dir=target.data_dir or None)

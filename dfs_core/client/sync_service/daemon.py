@@ -1,4 +1,4 @@
-"""The process that keeps all listed folders the same (`dfs-core folder run`)."""
+"""The daemon that keeps all of a user's synced folders in sync (`dfs-core folder run`)."""
 
 from __future__ import annotations
 
@@ -17,41 +17,41 @@ from dfs_core.client.sync_service.state import FolderState, forget_state, read_s
 from dfs_core.client.sync_service.worker import FolderWorker
 from dfs_core.errors import ConfigError
 
-WRITE_S = 1.0  # between two states of a folder on disk
-AGAIN_S = 60.0  # after an unexpected error
+WRITE_S = 1.0  # usual minimum interval between two writes of a folder's state file
+AGAIN_S = 60.0  # delay before a worker is restarted after an unexpected error
 
 
 class SyncDaemon:
-    """Has a keeper for each folder that is not paused."""
+    """Runs a `FolderWorker` for each synced folder that is not paused, and writes the workers' states to disk."""
 
-    def __init__(self, at: Path, log: Callable[[str], None]) -> None:
-        """`at`: the folder with the list."""
-        self._at, self._log = at, log
-        self._look, self._news = asyncio.Event(), asyncio.Event()
-        self._folders: dict[str, SyncedFolder] = {}  # those that are kept the same
-        self._keepers: dict[str, FolderWorker] = {}
+    def __init__(self, config_dir: Path, log: Callable[[str], None]) -> None:
+        """`config_dir` is the directory that holds the list of folders and their state files."""
+        self._config_dir, self._log = config_dir, log
+        self._reload_requested, self._state_changed = asyncio.Event(), asyncio.Event()
+        self._folders: dict[str, SyncedFolder] = {}  # the folders that have a worker, by id
+        self._workers: dict[str, FolderWorker] = {}
         self._tasks: dict[str, asyncio.Task[NoReturn]] = {}
         self._changed: set[str] = set()  # ids of folders whose states are not written yet
-        self._said_same: set[str] = set()  # ids of folders that are the same, as everybody reads
-        self._hurry = asyncio.Event()  # one of them is not any more
+        self._written_as_synced: set[str] = set()  # ids of folders whose state file says that they are in sync
+        self._write_now = asyncio.Event()  # set when one of those is no longer in sync, to write that immediately
         self._connections = Connections()
         self._writing = asyncio.Lock()
 
     def look(self) -> None:
-        """The list has changed."""
-        self._look.set()
+        """Make the daemon read the list of folders again."""
+        self._reload_requested.set()
 
     async def run(self) -> NoReturn:
-        """Keep the folders the same until cancelled."""
+        """Keep the listed folders in sync until cancelled, and apply changes to the list after each `reload`."""
         writing = asyncio.create_task(self._write_states())
         try:
             while True:
-                self._look.clear()
+                self._reload_requested.clear()
                 try:
-                    await self._follow(await asyncio.to_thread(listed, self._at))
-                except ConfigError as error:  # the folders that are known go on
+                    await self._apply_config(await asyncio.to_thread(listed, self._config_dir))
+                except ConfigError as error:  # the running workers continue
                     self._log(str(error))
-                await self._look.wait()
+                await self._reload_requested.wait()
         finally:
             writing.cancel()
             for id_ in [*self._tasks]:
@@ -60,91 +60,93 @@ class SyncDaemon:
             await self._write()
             await self._connections.close()
 
-    async def _follow(self, folders: list[SyncedFolder]) -> None:
-        """Do what the list says."""
-        wanted = {folder.id: folder for folder in folders if not folder.paused}
+    async def _apply_config(self, folders: list[SyncedFolder]) -> None:
+        """Start, stop and update workers to match `folders`, and delete the state files of folders that were
+        removed.
+        """
+        active = {folder.id: folder for folder in folders if not folder.paused}
         for id_, old in [*self._folders.items()]:
-            if id_ not in wanted or _without_wish(wanted[id_]) != _without_wish(old):
+            if id_ not in active or _without_request(active[id_]) != _without_request(old):
                 await self._stop(id_)
-        for id_, folder in wanted.items():
+        for id_, folder in active.items():
             if id_ not in self._tasks:
-                self._start(folder, await asyncio.to_thread(read_state, folder, self._at))
+                self._start(folder, await asyncio.to_thread(read_state, folder, self._config_dir))
             elif folder.wish != self._folders[id_].wish:
-                self._keepers[id_].wish(folder)
+                self._workers[id_].wish(folder)
             self._folders[id_] = folder
         known = {f"{folder.id}.state" for folder in folders}
-        for path in await asyncio.to_thread(lambda: [*self._at.glob("*.state")]):
+        for path in await asyncio.to_thread(lambda: [*self._config_dir.glob("*.state")]):
             if path.name not in known:
-                await asyncio.to_thread(forget_state, path.stem, self._at)
+                await asyncio.to_thread(forget_state, path.stem, self._config_dir)
 
     def _start(self, folder: SyncedFolder, state: FolderState) -> None:
-        keeper = FolderWorker(
+        worker = FolderWorker(
             folder,
             msgspec.structs.replace(state, state="starting", since_ms=now_ms()),
             self._connections,
-            partial(self._tell, folder.id),
-            partial(self._say, folder),
+            partial(self._mark_changed, folder.id),
+            partial(self._log_for_folder, folder),
         )
-        self._folders[folder.id], self._keepers[folder.id] = folder, keeper
-        task = self._tasks[folder.id] = asyncio.create_task(keeper.run(), name=folder.key)
-        task.add_done_callback(partial(self._ended, folder))
-        self._tell(folder.id)
+        self._folders[folder.id], self._workers[folder.id] = folder, worker
+        task = self._tasks[folder.id] = asyncio.create_task(worker.run(), name=folder.key)
+        task.add_done_callback(partial(self._worker_ended, folder))
+        self._mark_changed(folder.id)
 
-    def _say(self, folder: SyncedFolder, text: str) -> None:
+    def _log_for_folder(self, folder: SyncedFolder, text: str) -> None:
         self._log(text if folder.path in text else f"{folder.path}: {text}")
 
-    def _ended(self, folder: SyncedFolder, task: asyncio.Task[NoReturn]) -> None:
-        """One folder with an unexpected error does not stop the others."""
+    def _worker_ended(self, folder: SyncedFolder, task: asyncio.Task[NoReturn]) -> None:
+        """Log the unexpected error that ended a worker and schedule its restart. The other workers are not affected."""
         if task.cancelled() or (error := task.exception()) is None:
             return
-        import traceback  # only for a fault of this program
+        import traceback  # needed only after a bug
 
-        self._say(folder, f"unexpected error: {''.join(traceback.format_exception(error))}")
+        self._log_for_folder(folder, f"unexpected error: {''.join(traceback.format_exception(error))}")
         if self._tasks.get(folder.id) is task:
             state = msgspec.structs.replace(
-                self._keepers[folder.id].state, state="trouble", problem=f"unexpected error: {error!r}"
+                self._workers[folder.id].state, state="trouble", problem=f"unexpected error: {error!r}"
             )
-            self._keepers[folder.id].state = state
-            self._tell(folder.id)
-            asyncio.get_running_loop().call_later(AGAIN_S, self._start_again, folder, task)
+            self._workers[folder.id].state = state
+            self._mark_changed(folder.id)
+            asyncio.get_running_loop().call_later(AGAIN_S, self._restart, folder, task)
 
-    def _start_again(self, folder: SyncedFolder, ended: asyncio.Task[NoReturn]) -> None:
+    def _restart(self, folder: SyncedFolder, ended: asyncio.Task[NoReturn]) -> None:
         if self._tasks.get(folder.id) is ended:
-            self._start(self._folders[folder.id], self._keepers[folder.id].state)
+            self._start(self._folders[folder.id], self._workers[folder.id].state)
 
     async def _stop(self, id_: str) -> None:
         task = self._tasks.pop(id_)
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
         await self._write()
-        del self._keepers[id_], self._folders[id_]
+        del self._workers[id_], self._folders[id_]
 
-    def _tell(self, id_: str) -> None:
+    def _mark_changed(self, id_: str) -> None:
         self._changed.add(id_)
-        self._news.set()
-        if id_ in self._said_same and self._keepers[id_].state.state != "same":
-            self._hurry.set()
+        self._state_changed.set()
+        if id_ in self._written_as_synced and self._workers[id_].state.state != "same":
+            self._write_now.set()
 
     async def _write_states(self) -> NoReturn:
         while True:
-            await self._news.wait()
-            self._hurry.clear()
+            await self._state_changed.wait()
+            self._write_now.clear()
             await self._write()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(WRITE_S):
-                    await self._hurry.wait()
+                    await self._write_now.wait()
 
     async def _write(self) -> None:
         async with self._writing:
-            self._news.clear()
-            states = [self._keepers[id_].now() for id_ in self._changed if id_ in self._keepers]
+            self._state_changed.clear()
+            states = [self._workers[id_].now() for id_ in self._changed if id_ in self._workers]
             self._changed.clear()
-            self._said_same -= {state.id for state in states}
-            self._said_same |= {state.id for state in states if state.state == "same"}
+            self._written_as_synced -= {state.id for state in states}
+            self._written_as_synced |= {state.id for state in states if state.state == "same"}
             for state in states:
-                with contextlib.suppress(OSError):  # the disk may be full; the folders go on
-                    await asyncio.to_thread(write_state, state, self._at)
+                with contextlib.suppress(OSError):  # the disk may be full; syncing continues
+                    await asyncio.to_thread(write_state, state, self._config_dir)
 
 
-def _without_wish(folder: SyncedFolder) -> SyncedFolder:
+def _without_request(folder: SyncedFolder) -> SyncedFolder:
     return msgspec.structs.replace(folder, wish=FolderRequest())

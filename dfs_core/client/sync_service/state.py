@@ -1,4 +1,4 @@
-"""What is known of each synchronised folder: written by the runner, read by everybody else."""
+"""The state file of each synced folder. The sync daemon writes it; the command line and the dashboard read it."""
 
 from __future__ import annotations
 
@@ -12,15 +12,17 @@ import msgspec
 
 from dfs_core.client.sync_service.config import SyncedFolder, place, replace_file, runner_pid
 
-LISTED_MAX = 200  # of each kind of things in a state
+LISTED_MAX = 200  # maximum number of pending files, and of problems, in a state
 
 Condition = Literal["starting", "same", "working", "waits", "trouble", "paused", "stopped"]
 
 
 class Question(msgspec.Struct, frozen=True):
-    """Why nothing is removed until somebody answers. `wish`: what "remove" does; empty if only the files can come back.
+    """A question that the user must answer before the daemon removes files, or recreates a missing directory.
 
-    `path`: the folder or the disk that it is about. `count`: of files. `about`: stands for exactly these files.
+    `path` is the directory or mount point concerned, and `text` gives the reason. `wish` describes what the answer
+    "remove" would do; it is empty if the only option is to bring the files back. `count` is the number of files, and
+    `about` is a digest that identifies exactly these files.
     """
 
     path: str
@@ -31,15 +33,15 @@ class Question(msgspec.Struct, frozen=True):
 
 
 class Pending(msgspec.Struct, frozen=True):
-    """A file that is not the same on both sides yet. `act`: as in `sync`."""
+    """A file that is not in sync yet. `act` is the planned action, such as "store" or "retrieve"."""
 
     act: str
-    name: str  # below the folder
+    name: str  # path relative to the synced folder
     size: int = 0
 
 
 class Recent(msgspec.Struct, frozen=True):
-    """Something that was done."""
+    """An action that the daemon recently carried out on a file of a synced folder."""
 
     at_ms: int
     act: str
@@ -47,64 +49,67 @@ class Recent(msgspec.Struct, frozen=True):
 
 
 class FolderState(msgspec.Struct, frozen=True):
-    """A folder as the runner last saw it.
+    """The status of a synced folder, as last reported by the sync daemon.
 
-    `state`: starting, same, working (changes are compared or under way), waits (for an answer), trouble (tried again by
-    itself), paused; stopped: nothing keeps the folder the same.
+    `state` is one of: starting, same (in sync), working (comparing or transferring changes), waits (for the user's
+    answer), trouble (an error occurred, and the daemon will retry), paused, stopped (the daemon is not running).
     """
 
     id: str
     state: Condition = "starting"
-    since_ms: int = 0  # in this state
+    since_ms: int = 0  # when `state` last changed
     run_ms: int = 0  # the end of the last run
-    compared_ms: int = 0  # when everything was last compared
-    files: int = 0  # that both sides have
+    compared_ms: int = 0  # when the whole folder was last compared
+    files: int = 0  # the number of files that both sides have
     pending_files: int = 0
     pending_bytes: int = 0
-    pending: tuple[Pending, ...] = ()  # the first ones
-    excluded: int = 0  # files and folders that patterns leave out
-    conflicts: tuple[str, ...] = ()  # paths of files that `sync` has set aside
+    pending: tuple[Pending, ...] = ()  # the first LISTED_MAX pending files
+    excluded: int = 0  # the number of files and directories that patterns exclude
+    conflicts: tuple[str, ...] = ()  # paths of conflict copies
     questions: tuple[Question, ...] = ()
-    problem: str = ""  # why nothing is synchronised now
-    problems: tuple[str, ...] = ()  # files that cannot be synchronised
-    notes: tuple[str, ...] = ()  # about the whole folder, such as what the system does not let it watch
+    problem: str = ""  # why the folder cannot be synced now
+    problems: tuple[str, ...] = ()  # errors of individual files that cannot be synced
+    notes: tuple[str, ...] = ()  # remarks about the whole folder, such as directories that cannot be watched
     recent: tuple[Recent, ...] = ()  # the newest first
-    wish_ms: int = 0  # the last wish that was fulfilled
+    wish_ms: int = 0  # `at_ms` of the last `FolderRequest` that was carried out
 
 
-def read_state(folder: SyncedFolder, at: Path | None = None) -> FolderState:
-    """The last known state, or one that says nothing yet. Blocks.
+def read_state(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
+    """Read a folder's state file, or return an initial state if it is missing or damaged. Does blocking I/O.
 
-    Without a state, the last wish counts as fulfilled: an answer is not for what is missing later.
+    In the initial state, the user's last request counts as done, so that an old confirmation is not applied to files
+    that went missing later.
     """
     with contextlib.suppress(OSError, ValueError):
-        return msgspec.convert(json.loads(_path(folder.id, at or place()).read_bytes()), type=FolderState)
+        return msgspec.convert(json.loads(_path(folder.id, config_dir or place()).read_bytes()), type=FolderState)
     return FolderState(folder.id, wish_ms=folder.wish.at_ms)
 
 
 def answered(questions: Sequence[Question]) -> tuple[str, ...]:
-    """What an answer to these questions is for."""
+    """Return the digests of the files that these questions are about, for `FolderRequest.about`."""
     return tuple(question.about for question in questions if question.about)
 
 
-def state_now(folder: SyncedFolder, at: Path | None = None) -> FolderState:
-    """The state, also if nothing runs. Blocks."""
-    state = read_state(folder, at)
+def state_now(folder: SyncedFolder, config_dir: Path | None = None) -> FolderState:
+    """Return a folder's state, changed to "paused" if it is paused or "stopped" if no daemon runs. Does blocking
+    I/O.
+    """
+    state = read_state(folder, config_dir)
     if folder.paused:
         return msgspec.structs.replace(state, state="paused")
-    return state if runner_pid(at) else msgspec.structs.replace(state, state="stopped")
+    return state if runner_pid(config_dir) else msgspec.structs.replace(state, state="stopped")
 
 
-def write_state(state: FolderState, at: Path) -> None:
-    """Blocks. OSError."""
-    replace_file(_path(state.id, at), msgspec.to_builtins(state))
+def write_state(state: FolderState, config_dir: Path) -> None:
+    """Replace a folder's state file atomically. Raises OSError if writing fails. Does blocking I/O."""
+    replace_file(_path(state.id, config_dir), msgspec.to_builtins(state))
 
 
-def forget_state(id_: str, at: Path) -> None:
-    """Blocks."""
+def forget_state(id_: str, config_dir: Path) -> None:
+    """Delete the state file of the folder with this id, ignoring errors. Does blocking I/O."""
     with contextlib.suppress(OSError):
-        _path(id_, at).unlink()
+        _path(id_, config_dir).unlink()
 
 
-def _path(id_: str, at: Path) -> Path:
-    return at / f"{id_}.state"
+def _path(id_: str, config_dir: Path) -> Path:
+    return config_dir / f"{id_}.state"

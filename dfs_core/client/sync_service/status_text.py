@@ -1,4 +1,4 @@
-"""What people are told of a synchronised folder, and what they can do: for the command line and the dashboard."""
+"""Describe the status of a synced folder and what the user can do about it, for the command line and the dashboard."""
 
 from __future__ import annotations
 
@@ -10,51 +10,51 @@ from dfs_core.client.sync_service.config import SyncedFolder
 from dfs_core.client.sync_service.state import FolderState
 from dfs_core.util.format import counted, format_size, shell_word
 
-STOPPED = "nothing runs that keeps the folders the same: 'dfs-core folder resume' starts it"
-_NAMED = 3
-_WORDS = {
+STOPPED = "the sync service is not running: 'dfs-core folder resume' starts it"
+_NAMES_SHOWN = 3
+_STATE_TEXTS = {
     "starting": "is being compared",
     "waits": "waits for your answer",
-    "trouble": "not now; tried again by itself",
+    "trouble": "error; will retry",
     "paused": "paused",
-    "stopped": "not kept the same",
+    "stopped": "not being synced",
 }
 
 
 def summary(state: FolderState) -> str:
-    """How the folder is, in a few words."""
+    """Return the status of a synced folder in a few words, such as "3 files left, 2.00 MiB"."""
     if state.state == "working" and not state.pending_files:
-        return _WORDS["starting"]
+        return _STATE_TEXTS["starting"]
     if state.state == "working":
         return f"{counted(state.pending_files, 'file')} left, {format_size(state.pending_bytes)}"
     if state.state != "same":
-        return _WORDS[state.state]
-    but = [counted(len(state.problems), "file")] * bool(state.problems)
-    but += [counted(len(state.conflicts), "conflict")] * bool(state.conflicts)
-    return f"the same, but for {' and '.join(but)}" if but else "the same"
+        return _STATE_TEXTS[state.state]
+    exceptions = [counted(len(state.problems), "file")] * bool(state.problems)
+    exceptions += [counted(len(state.conflicts), "conflict")] * bool(state.conflicts)
+    return f"in sync, except {' and '.join(exceptions)}" if exceptions else "both sides the same"
 
 
 def details(folder: SyncedFolder, state: FolderState) -> Iterator[str]:
-    """What is wrong, and what to type."""
-    word = shell_word(folder.key)  # it is shorter than the path
+    """Yield lines that describe a folder's open questions, errors and conflicts, and the commands that resolve them."""
+    argument = shell_word(folder.key)  # the key is shorter to type than the path
     if state.state in ("stopped", "paused"):
         return
     for question in state.questions:
         yield f"{question.path}: {question.text}"
     if state.questions:
-        wishes = " and ".join(question.wish for question in state.questions if question.wish)
-        if wishes:
-            yield f"to {wishes}: 'dfs-core folder resume {word} --delete'"
-        if folder.direction == "down" and wishes:
-            yield f"to bring them back to the store: 'dfs-core restore -r {shell_word(folder.key)}'"
+        effects = " and ".join(question.wish for question in state.questions if question.wish)
+        if effects:
+            yield f"to {effects}: 'dfs-core folder resume {argument} --delete'"
+        if folder.direction == "down" and effects:
+            yield f"to bring them back to the cluster: 'dfs-core restore -r {shell_word(folder.key)}'"
         else:
-            yield f"to bring the files back: 'dfs-core folder resume {word} --bring-back'"
+            yield f"to bring the files back: 'dfs-core folder resume {argument} --bring-back'"
     yield from filter(None, (state.problem, *state.notes))
-    yield from state.problems[:_NAMED]
-    if len(state.problems) > _NAMED:
-        yield f"and {len(state.problems) - _NAMED:,} more files; 'dfs-core folder list --json' names them"
-    for copy in state.conflicts[:_NAMED]:
+    yield from state.problems[:_NAMES_SHOWN]
+    if len(state.problems) > _NAMES_SHOWN:
+        yield f"and {len(state.problems) - _NAMES_SHOWN:,} more files; 'dfs-core folder list --json' names them"
+    for copy in state.conflicts[:_NAMES_SHOWN]:
         path = Path(copy)
-        yield f"two versions: {original_name(path.name)} and {path.name} in {path.parent}"
+        yield f"conflict, two versions: {original_name(path.name)} and {path.name} in {path.parent}"
     if state.conflicts:
-        yield "keep one under the first name and delete the other; 'dfs-tui' shows both side by side"
+        yield "keep one version under the original name and delete the other; 'dfs-tui' shows both side by side"

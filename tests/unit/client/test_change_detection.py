@@ -1,4 +1,4 @@
-"""Whichever command looks at a file and a version, the answer is the same."""
+"""All commands agree on whether a local file matches a stored version."""
 
 import errno
 import os
@@ -89,7 +89,7 @@ async def test_changes_in_the_store_reach_files_with_another_name_on_disk(world,
 
 
 @pytest.mark.parametrize(("form", "other"), [("NFC", "NFD"), ("NFD", "NFC")])
-async def test_what_is_retrieved_replaces_the_file_on_disk_that_looks_like_it(world, folder, form, other):
+async def test_a_download_replaces_the_local_file_with_another_unicode_form(world, folder, form, other):
     """Only if the store has a file for either form, both are written."""
     names = ["caf\xe9.txt", "\xe4/caf\xe9/old", "\xe4/caf\xe9/new"]
     await world.put(*(f"k/{normalize(form, name)}" for name in names), data=b"newer")
@@ -115,7 +115,7 @@ async def test_what_is_retrieved_replaces_the_file_on_disk_that_looks_like_it(wo
         ("andere", "B\xfccher/neu", "B\xfccher/neu"),
     ],
 )
-async def test_a_folder_is_stored_in_the_one_that_looks_like_its_key(world, folder, run, stored, typed, found):
+async def test_an_upload_uses_the_existing_prefix_with_another_unicode_form(world, folder, run, stored, typed, found):
     """A Mac stores decomposed names that nobody can type elsewhere. Two folders must not look the same."""
     await world.put(f"{stored}/old")
     write(folder / "old", b"x")
@@ -147,7 +147,7 @@ async def test_a_folder_that_cannot_be_read_is_not_missing_under_its_name_in_the
 
 
 @pytest.mark.parametrize("run", [store_r, sync(Direction.BOTH)], ids=["store -r", "sync --both"])
-async def test_both_forms_of_a_folder_on_disk_are_the_one_in_the_store(world, folder, run):
+async def test_both_unicode_forms_of_a_directory_map_to_one_stored_folder(world, folder, run):
     """Earlier releases retrieved new files into a second folder. No file gets a second key or copy because of that."""
     composed, decomposed = "caf\xe9", "cafe\u0301"
     await world.put(f"k/{decomposed}/old", f"k/{decomposed}/new", data=b"x")
@@ -225,7 +225,7 @@ async def test_content_that_no_node_can_read_any_more_is_stored_again(world, fol
 
 @pytest.mark.parametrize("replaced", [True, False])
 @pytest.mark.parametrize("direction", [Direction.DOWN, Direction.BOTH])
-async def test_the_last_copy_of_a_content_is_on_disk_and_stays_there(world, folder, direction, replaced):
+async def test_a_local_file_is_kept_if_its_stored_content_is_unreadable(world, folder, direction, replaced):
     """Its version is in the history of the key, but no node has its chunks any more."""
     content = os.urandom(50_000)
     await world.put("k/a", data=content)
@@ -256,7 +256,7 @@ async def test_a_file_with_date_and_size_of_another_version_is_read_at_most_twic
 @pytest.mark.parametrize(
     "run", [*STORING.values(), sync(Direction.DOWN), check], ids=[*STORING, "sync --down", "check"]
 )
-async def test_a_lost_link_while_keys_are_listed_ends_no_command(world, folder, run):
+async def test_every_command_survives_a_lost_connection_during_the_listing(world, folder, run):
     """Whichever question is lost."""
     await world.put("k/caf\xe9/a", "k/b", data=b"x")
     write(folder / "cafe\u0301/a", b"x")
@@ -275,7 +275,7 @@ async def test_small_files_share_log_entries_however_many_copies_are_wanted(worl
     assert (await world.client.status()).commit_index - before < 30
 
 
-async def test_check_says_which_side_is_newer_and_reads_what_is_known_only_once(world, folder, tmp_path, monkeypatch):
+async def test_check_says_which_side_is_newer_and_reads_unchanged_files_only_once(world, folder, tmp_path, monkeypatch):
     monkeypatch.setattr(state_db, "SETTLE_S", 0)
     await world.put("k/same", "k/newer", data=b"same")
     await world.client.store(world.key("k/older"), b"theirs", mtime_ns=2 * 10**18)

@@ -1,4 +1,4 @@
-"""What `sync` asks before it removes much, and what counts as an ordinary deletion."""
+"""When `sync` requires confirmation of a mass deletion, and what counts as an ordinary deletion."""
 
 import shutil
 from pathlib import Path
@@ -39,7 +39,7 @@ DOUBTS = {
 
 
 @pytest.mark.parametrize(("left", "direction"), [("nothing", UP), *((left, BOTH) for left in DOUBTS)])
-async def test_a_folder_without_its_files_does_not_empty_the_store(world, folder, left, direction):
+async def test_a_folder_without_its_files_does_not_remove_all_its_keys(world, folder, left, direction):
     fill(folder, *FILES[:3])
     await synchronise(world, folder, direction, delete=True)
     delete_all(folder)
@@ -73,7 +73,7 @@ async def test_files_come_back_with_the_options_that_the_question_names(world, f
 
 
 @pytest.mark.parametrize("direction", [UP, BOTH])
-async def test_a_dated_file_that_is_replaced_each_night_needs_no_answer(world, folder, direction):
+async def test_a_dated_file_that_is_replaced_each_night_needs_no_confirmation(world, folder, direction):
     write(folder / "monday", "1")
     await synchronise(world, folder, direction, delete=True)
     (folder / "monday").unlink()
@@ -90,7 +90,7 @@ async def test_a_dated_file_that_is_replaced_each_night_needs_no_answer(world, f
     assert "other/a" in await world.names("other/")
 
 
-async def test_an_emptied_folder_is_in_doubt_only_if_it_had_nearly_all_files(world, folder):
+async def test_an_emptied_folder_needs_confirmation_only_if_it_had_nearly_all_files(world, folder):
     """The mount point of a missing disk is empty. A deleted folder is gone."""
     for name in [f"photos/{year}/{number}" for year in range(3) for number in range(20)] + ["a", "b", "c/d"]:
         write(folder / name, name)
@@ -106,7 +106,7 @@ async def test_an_emptied_folder_is_in_doubt_only_if_it_had_nearly_all_files(wor
 
 
 @pytest.mark.parametrize("direction", [UP, DOWN, BOTH])
-async def test_hardly_anything_left_is_a_doubt_but_a_deleted_or_renamed_folder_is_none(world, folder, direction):
+async def test_a_mass_deletion_needs_confirmation_unlike_a_deleted_or_renamed_folder(world, folder, direction):
     other = folder.with_name("other")
     fill(folder, *FILES)
     await synchronise(world, folder, UP)
@@ -128,7 +128,7 @@ async def test_hardly_anything_left_is_a_doubt_but_a_deleted_or_renamed_folder_i
         (leads / name).unlink()
     if direction is DOWN:
         await synchronise(world, leads, UP, delete=True, confirmed=99)
-        with pytest.raises(Unconfirmed, match=r"29 files that .*k/ in the store has lost"):
+        with pytest.raises(Unconfirmed, match=r"29 files that are gone from .*k/ in the cluster"):
             await synchronise(world, follows, DOWN, delete=True)
         return
     with pytest.raises(Unconfirmed, match="lacks 29 files"):
@@ -167,7 +167,7 @@ async def test_nothing_is_changed_where_a_disk_is_missing(world, folder, mounts,
 
 
 @pytest.mark.parametrize("direction", Direction)
-async def test_a_folder_whose_disk_is_missing_or_another_one_is_left_alone(world, folder, mounts, direction):
+async def test_a_folder_whose_disk_is_missing_or_replaced_is_left_alone(world, folder, mounts, direction):
     """Retrieving everything again would fill the disk below."""
     fill(folder, "a", "b")
     mounts.append(str(folder.parent))
@@ -177,13 +177,13 @@ async def test_a_folder_whose_disk_is_missing_or_another_one_is_left_alone(world
     with pytest.raises(Unconfirmed, match="is not mounted"):
         await synchronise(world, folder, direction, delete=True)
     mounts.append(str(folder))
-    with pytest.raises(Unconfirmed, match="is mounted, unlike"):
+    with pytest.raises(Unconfirmed, match="was mounted after the last run"):
         await synchronise(world, folder, direction, delete=True)
     await synchronise(world, folder, direction, delete=True, confirmed=9)
     assert (await synchronise(world, folder, direction, delete=True)).acts == []
 
 
-async def test_a_part_alone_does_not_remove_the_last_files(world, folder):
+async def test_a_partial_sync_does_not_remove_the_last_files(world, folder):
     write(folder / "a", "a")
     write(folder / "b", "b")
     one = Synchroniser(world.client, folder, world.key("k"), sync_options(BOTH, delete=True), Watcher())

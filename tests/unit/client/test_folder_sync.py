@@ -1,4 +1,4 @@
-"""Synchronising a folder with a store: what is done, what is spared, and that nothing is lost."""
+"""Syncing a directory with the cluster: the actions taken, the transfers avoided, and that no content is lost."""
 
 import asyncio
 import contextlib
@@ -83,7 +83,7 @@ def sent(world, *kinds):
     return sum(len(world.asked(kind)) for kind in kinds)
 
 
-async def test_the_store_follows_the_folder(world, folder):
+async def test_sync_up_copies_local_changes_to_the_cluster(world, folder):
     for name in ("a", "d/b", "empty"):
         write(folder / name, name * 5000 if name == "a" else "" if name == "empty" else name)
     await put(world, "old", b"old")
@@ -114,7 +114,7 @@ async def test_a_new_file_takes_little_memory_until_it_is_stored(world, folder, 
     assert each_bytes < 600, "a million files need this many megabytes"
 
 
-async def test_the_folder_follows_the_store(world, folder):
+async def test_sync_down_copies_stored_changes_to_the_folder(world, folder):
     for name in ("a", "d/b", "d/c"):
         await put(world, f"{name}", name.encode(), mtime_ns=5, mode=0o640)
     assert (await synchronise(world, folder, DOWN)).acts == ["retrieve a", "retrieve d/b", "retrieve d/c"]
@@ -127,7 +127,7 @@ async def test_the_folder_follows_the_store(world, folder):
 
 
 @pytest.mark.parametrize("direction", Direction)
-async def test_a_dry_run_lists_the_same_acts_and_changes_nothing(world, folder, direction):
+async def test_a_dry_run_lists_the_same_actions_and_changes_nothing(world, folder, direction):
     fill(folder, "new", "changed")
     for name in ("changed", "gone"):
         await put(world, name, b"stored")
@@ -271,7 +271,7 @@ async def test_without_delete_a_renamed_file_is_copied_on_the_other_side(world, 
     assert {(request.start, request.end) for request in world.asked(RetrieveFile)} <= {(0, 0)}
 
 
-async def test_a_file_that_was_never_stored_is_set_aside_for_a_stored_one(world, folder):
+async def test_a_file_that_was_never_stored_becomes_a_conflict_copy(world, folder):
     """A stored older version is simply replaced."""
     await put(world, "known", b"first")
     await put(world, "known", b"second", mtime_ns=9)
@@ -300,10 +300,10 @@ async def test_files_that_were_changed_on_both_sides_are_both_kept_everywhere(wo
     assert on_disk(folder)["letter"] == b"mine"
 
 
-async def test_files_that_come_back_because_nothing_can_be_remembered_do_so_with_a_word(world, folder, own_record):
+async def test_an_unwritable_sync_base_causes_a_warning_that_files_come_back(world, folder, own_record):
     await put(world, "a", b"a")
     first = await synchronise(world, folder / "typo", BOTH)
-    assert first.notes == [f"{folder / 'typo'} does not exist yet, and is made"]
+    assert first.notes == [f"{folder / 'typo'} does not exist yet and will be created"]
     shutil.rmtree(own_record.parent, ignore_errors=True)
     own_record.parent.write_text("a file is in the way, as a full disk would be")
     (folder / "typo/a").unlink()
@@ -391,7 +391,7 @@ async def test_a_file_that_vanishes_or_moves_meanwhile_is_no_failure(world, fold
     assert await in_store(world) == {"a": b"a", "0": b"z"}
 
 
-async def test_a_folder_that_was_away_gets_what_was_changed_meanwhile(world, folder, tmp_path):
+async def test_a_folder_that_was_missing_catches_up_when_it_returns(world, folder, tmp_path):
     """An empty one has stood in for it, as a mount point does."""
     names, other = [str(number) for number in range(10)], tmp_path / "other"
     fill(folder, *names)
@@ -483,14 +483,14 @@ async def test_another_disk_at_the_same_place_does_not_remove_the_files_of_the_f
     write(folder / "disk/new", "new")
     for direction in (UP, BOTH):
         watcher = await synchronise(world, folder, direction, delete=True)
-        assert ["another disk" in problem.text for problem in watcher.problems] == [True]
+        assert ["a different disk" in problem.text for problem in watcher.problems] == [True]
         assert (await in_store(world)).keys() == {"disk/b", "c", "d"}
     await synchronise(world, folder, BOTH, delete=True, confirmed=1)
     assert (await in_store(world)).keys() == {"disk/new", "c", "d"}
 
 
 @pytest.mark.parametrize("only", ["", "k/disk/a"])
-async def test_what_was_deleted_elsewhere_goes_from_a_disk_that_was_away(world, folder, monkeypatch, only):
+async def test_remote_deletions_reach_a_disk_that_was_unmounted(world, folder, monkeypatch, only):
     """`only`: what is compared while it is away."""
     mounts = [Mount(Path("/"), ""), Mount(folder / "disk", "")]
     monkeypatch.setattr(guarding, "mounts_of", lambda _: mounts)
@@ -627,7 +627,7 @@ async def test_permissions_and_times_alone_move_no_bytes(world, folder):
     assert ((folder / "a").stat().st_mtime_ns, (folder / "a").stat().st_mode) == (facts.st_mtime_ns, facts.st_mode)
 
 
-async def test_a_link_stays_until_the_store_has_other_content_and_its_target_is_never_changed(world, folder):
+async def test_a_symlink_stays_until_the_stored_content_differs_and_its_target_never_changes(world, folder):
     outside = write(folder.with_name("outside"), "content")
     before = outside.stat()
     (folder / "a").symlink_to(outside)
@@ -637,7 +637,7 @@ async def test_a_link_stays_until_the_store_has_other_content_and_its_target_is_
     assert (folder / "a").readlink() == outside
     await put(world, "a", b"changed", mtime_ns=7)
     watcher = await synchronise(world, folder, DOWN)
-    assert ["was a link" in note for note in watcher.notes] == [True]
+    assert ["symlink was replaced" in note for note in watcher.notes] == [True]
     assert (on_disk(folder), outside.read_text()) == ({"a": b"changed"}, "content")
     assert (outside.stat().st_mode, outside.stat().st_mtime_ns) == (before.st_mode, before.st_mtime_ns)
 
@@ -663,7 +663,7 @@ async def test_folders_without_files_and_permissions_of_folders_follow_as_well(w
         assert (each / "private").stat().st_mode & 0o777 == 0o750
 
 
-async def test_a_named_part_takes_all_folders_that_it_leaves_empty(world, folder):
+async def test_a_partial_sync_removes_all_directories_that_it_empties(world, folder):
     for name in ("a", "d/e/f/b"):
         await put(world, f"{name}", b"content", mtime_ns=5)
     await synchronise(world, folder, DOWN)
@@ -783,7 +783,7 @@ async def test_nothing_is_decided_without_a_leader(world, folder, monkeypatch):
         assert sum(request.patient for request in world.asked(ListKeys)) < len(keys)
 
 
-async def test_a_number_that_an_older_cluster_gave_out_twice_hides_no_change(world, folder, own_record):
+async def test_a_version_number_that_an_older_cluster_reused_hides_no_change(world, folder, own_record):
     write(folder / "a", "here, and nowhere else")
     await synchronise(world, folder, BOTH)
     await world.client.remove(world.key("k/a"), purge=True)

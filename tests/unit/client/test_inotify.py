@@ -1,4 +1,4 @@
-"""Which changes of a folder Linux reports, and what is known to be unwatched."""
+"""Which changes in a directory tree inotify reports, and which directories are known to be unwatched."""
 
 import errno
 import os
@@ -91,12 +91,12 @@ def test_a_file_that_stays_open_is_noticed_now_and_then(folder, events):
     assert changed(events, folder) == {"log"}
 
 
-def test_lost_events_are_known(folder, events, monkeypatch):
+def test_a_queue_overflow_is_reported(folder, events, monkeypatch):
     monkeypatch.setattr(INotify, "read", lambda self, timeout: [Event(-1, flags.Q_OVERFLOW, 0, "")])
     assert events.read(everywhere=False).lost
 
 
-def test_what_the_limit_of_watches_leaves_out_is_named_until_it_is_raised(folder, monkeypatch):
+def test_directories_beyond_the_watch_limit_are_reported_until_it_is_raised(folder, monkeypatch):
     add = INotify.add_watch
     left = [1]
 

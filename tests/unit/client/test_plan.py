@@ -1,4 +1,4 @@
-"""What `sync` decides for one file: a pure function of both sides and their last common state."""
+"""The action that `sync` chooses for one file: a pure function of both sides and the sync base."""
 
 import os
 
@@ -47,7 +47,7 @@ def decided(there, stored, direction, known=None, *, delete):
         (None, entry(), Act.REMOVE, Act.RETRIEVE),
     ],
 )
-def test_in_one_direction_the_leading_side_decides(there, stored, up, down):
+def test_in_one_direction_the_source_side_decides(there, stored, up, down):
     without = {Act.REMOVE: Act.KEEP, Act.DELETE: Act.KEEP}
     for direction, act in ((UP, up), (DOWN, down)):
         assert decided(there, stored, direction, delete=True) == act

@@ -1,4 +1,6 @@
-"""A tree of keys on disk: what comes back is what went in, over whatever is there, on whatever file system."""
+"""Downloading a tree of keys reproduces the uploaded files, whatever the destination contains and on any file
+system.
+"""
 
 import contextlib
 import errno
@@ -272,7 +274,7 @@ async def test_of_a_file_and_an_empty_folder_with_one_name_the_newer_is_written(
 # -- kept links
 
 
-async def test_stored_links_become_links_unless_they_lead_out(client, put, tmp_path):
+async def test_stored_symlinks_are_created_unless_they_point_outside(client, put, tmp_path):
     good = {
         "to file": "v3",
         "to folder": "in",
@@ -305,7 +307,7 @@ async def test_stored_links_become_links_unless_they_lead_out(client, put, tmp_p
     assert all(there.skipped for there in watcher.came)
 
 
-async def test_a_link_that_leads_out_through_an_existing_one_is_removed(client, put, tmp_path):
+async def test_a_symlink_that_escapes_through_an_existing_one_is_removed(client, put, tmp_path):
     """`folder` is to be a link to somewhere inside, but is a link out of the user's own."""
     out = tmp_path / "out"
     out.mkdir()
@@ -412,7 +414,7 @@ async def test_partial_files_of_interrupted_runs_are_removed(client, put, tmp_pa
 
 
 @each_version
-async def test_a_retrieve_continues_after_a_lost_link(client, world, put, tmp_path):
+async def test_a_download_continues_after_a_lost_connection(client, world, put, tmp_path):
     data = os.urandom(5 * MIB)
     await put("t/a", data)
     world.cut_after = 3 * MIB
@@ -479,7 +481,7 @@ async def test_small_files_are_retrieved_together_and_succeed_or_fail_separately
     assert len(world.asked(RetrieveFile)) < 10
 
 
-async def test_an_interrupted_group_of_small_files_leaves_no_partial_files(client, put, tmp_path, monkeypatch):
+async def test_an_interrupted_batch_of_small_files_leaves_no_partial_files(client, put, tmp_path, monkeypatch):
     await put_all(client, {f"t/f{number}": b"x" for number in range(40)})
 
     (tmp_path / "out").mkdir()

@@ -1,4 +1,4 @@
-"""A record of stored files counts only when it proves that a file is as it was."""
+"""A row of the stat cache is trusted only if it proves that the file is unchanged."""
 
 import os
 import sqlite3
@@ -74,7 +74,7 @@ def test_numbers_beyond_the_range_of_sqlite_are_stored(path):
     assert version(path, file) == 7
 
 
-def test_a_partly_damaged_record_is_ignored_and_replaced(path):
+def test_a_partly_damaged_cache_is_ignored_and_replaced(path):
     file = facts()
     remember(path, file)
     database = sqlite3.connect(path)

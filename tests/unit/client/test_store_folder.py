@@ -1,4 +1,6 @@
-"""Many files at once: a bounded number in flight, one failure among many, and a second run that sends the rest."""
+"""Uploading many files: concurrency is bounded, one failure does not stop the others, and a second run sends the
+rest.
+"""
 
 import asyncio
 import contextlib
@@ -65,7 +67,7 @@ async def test_a_folder_tree_is_stored_under_its_names_with_few_files_at_once(cl
     assert [Path(problem.name).name for problem in watcher.problems] == ["dangling"]
 
 
-async def test_files_that_have_grown_do_not_make_a_group_too_large(client, world, tmp_path, monkeypatch):
+async def test_files_that_have_grown_do_not_make_a_batch_too_large(client, world, tmp_path, monkeypatch):
     fill(tmp_path / "tree", "a", "b", "c")
     open_now, sizes = many.open_now, {"a": 6 * MIB, "b": 4 * MIB, "c": 2 * MIB}
 
@@ -79,7 +81,7 @@ async def test_files_that_have_grown_do_not_make_a_group_too_large(client, world
     assert [request.key for request in world.asked(StoreFile)] == ["t/b"]
 
 
-async def test_a_file_that_changes_while_its_group_is_read_is_stored_alone(client, world, tmp_path, monkeypatch):
+async def test_a_file_that_changes_while_its_batch_is_read_is_stored_alone(client, world, tmp_path, monkeypatch):
     for name in "ab":
         write(tmp_path / "tree" / name, b"1" * 3 * MIB)
     open_now = many.open_now
@@ -138,7 +140,7 @@ async def test_folders_that_are_renamed_meanwhile_are_stored_whole(client, tmp_p
     assert [Path(problem.name).name for problem in watcher.problems] == ["link"]
 
 
-async def test_a_folder_that_is_moved_away_meanwhile_is_no_success(client, tmp_path, monkeypatch):
+async def test_a_folder_that_is_moved_away_during_the_upload_is_an_error(client, tmp_path, monkeypatch):
     tree, watcher, open_now = tmp_path / "tree", Watcher(), many.open_now
     fill(tree, "a", "b")
     monkeypatch.setattr(
@@ -205,7 +207,7 @@ def found_at(path: Path) -> Found:
     return Found(str(path), "k", path.stat())
 
 
-def test_a_file_whose_time_was_set_back_after_the_store_counts_as_changed(tmp_path):
+def test_a_file_whose_mtime_was_set_back_after_the_upload_counts_as_changed(tmp_path):
     path = tmp_path / "file"
     path.write_bytes(b"one")
     os.utime(path, ns=(LONG_AGO_NS, LONG_AGO_NS))
@@ -319,7 +321,7 @@ async def test_links_are_not_sent_to_an_older_node(client, tmp_path, monkeypatch
         await store_roots(client, [Root(str(tmp_path), "t", True)], Watcher(), keep_links=True)
 
 
-async def test_an_older_node_that_lost_its_peers_is_asked_again(client, world, each_version, tmp_path, monkeypatch):
+async def test_an_upload_is_retried_if_an_older_node_lost_its_peers(client, world, each_version, tmp_path, monkeypatch):
     """It was stopped for a minute, say. A newer one has waited for them itself."""
     monkeypatch.setattr(many, "PEERS_BACK_S", 0.001)
     (tmp_path / "a").write_bytes(b"x" * 100_000)

@@ -1,4 +1,4 @@
-"""The last common state of a folder and a key folder, on a disk that may lose or damage it."""
+"""The sync base (the last common state of a directory and its keys), on a disk that may lose or damage it."""
 
 import contextlib
 import sqlite3
@@ -20,7 +20,7 @@ def filled(path: Path, *keys: str) -> SyncBase:
     return agreement
 
 
-def test_rows_are_read_in_order_and_those_of_lost_keys_are_named(tmp_path):
+def test_rows_are_read_in_order_and_skipped_ones_are_returned(tmp_path):
     agreement = filled(tmp_path, "k/a", "k/b/c", "k/b.txt", "k/é", "kk")
     rows = agreement.below("k")
     assert [rows.at(key) for key in ("k/a", "k/b", "k/b/c", "k/z")] == [ROW, None, ROW, None]
@@ -35,7 +35,7 @@ def test_rows_are_read_in_order_and_those_of_lost_keys_are_named(tmp_path):
     assert again.below("k/b.txt").at("k/b.txt") is None
 
 
-def test_rows_of_versions_that_a_restored_store_has_lost_count_for_no_removal(tmp_path):
+def test_versions_lost_in_a_recovery_do_not_count_as_removed(tmp_path):
     filled(tmp_path, "k/a", "k/b").write({"k/b": ROW._replace(version=4), "k/c": ROW._replace(version=9)})
     lost = [VersionsLost(5, 8, 4)]
     for _ in range(2):  # they may be written back
@@ -81,7 +81,7 @@ def test_each_pair_of_folder_and_key_has_a_file_of_its_own(tmp_path, own_record)
     assert {path.parent.stat().st_mode & 0o077 for path in found} == {0}
 
 
-def test_a_record_can_be_closed_while_a_thread_of_a_cancelled_run_still_reads_it(tmp_path):
+def test_the_database_can_be_closed_while_a_thread_of_a_cancelled_run_still_reads_it(tmp_path):
     """SQLite ended the process in most of these cases."""
     filled(tmp_path, *(f"k/{number}" for number in range(10_000))).close()
     for wait_ms in range(12):

@@ -1,4 +1,4 @@
-"""Folders that look after themselves: what the runner does with a list of folders, and what it tells of them."""
+"""The sync daemon: how it syncs the listed folders, and what status it reports for them."""
 
 import asyncio
 import errno
@@ -43,7 +43,7 @@ def is_same(state):
     return state.state == "same"
 
 
-async def test_a_listed_folder_is_kept_the_same_through_restarts_and_a_lost_node(machine, world, folder):
+async def test_a_listed_folder_stays_in_sync_through_restarts_and_a_lost_node(machine, world, folder):
     machine.add(folder, excludes=("*.tmp",))
     (folder / "a").write_text("a")
     (folder / "b.tmp").write_text("b")
@@ -92,7 +92,7 @@ async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_ba
     async with machine.running(is_same):
         folder.rename(tmp_path / "away")
         state = await machine.until(lambda state: state.state == "waits")
-        assert "not there" in state.questions[0].text
+        assert "is missing" in state.questions[0].text
         assert not folder.exists() and await world.names() == ["k/a"]
         (tmp_path / "away").rename(folder)
         await machine.until(is_same)
@@ -104,7 +104,7 @@ async def test_a_folder_that_is_gone_is_neither_made_nor_emptied_and_may_come_ba
 
 
 @pytest.mark.parametrize("direction", ["both", "up", "down"])
-async def test_only_what_went_while_a_folder_was_listed_goes_from_the_other_side(machine, world, folder, direction):
+async def test_only_deletions_made_while_a_folder_was_listed_are_propagated(machine, world, folder, direction):
     reach = NodeTarget(control=str(world.control))
     (folder / "own").write_text("own")
     await world.put("k/a", "k/b", "k/c", "k/theirs")
@@ -149,7 +149,7 @@ async def test_an_answer_is_given_once_whatever_happens_to_the_state_and_the_clo
     assert await world.names() == ["k/c"]
 
 
-async def test_a_comparison_that_somebody_wants_is_no_answer(machine, world, folder):
+async def test_requesting_a_comparison_confirms_no_deletion(machine, world, folder):
     machine.add(folder)
     (folder / "a").write_text("a")
     async with machine.running(is_same):
@@ -187,7 +187,7 @@ async def test_an_answer_that_waits_for_the_cluster_is_for_the_shown_files_only(
     assert len(on_disk(folder)) == len(await world.names()) == (0 if act == "remove" else 20)
 
 
-async def test_a_folder_is_not_said_to_be_the_same_while_changes_are_gathered(machine, folder, monkeypatch):
+async def test_a_folder_is_not_reported_in_sync_while_changes_are_debounced(machine, folder, monkeypatch):
     machine.add(folder, direction="up")  # the store tells nothing of what was stored
     monkeypatch.setattr(watch, "GATHER_S", 3600.0)
     async with machine.running(is_same):
@@ -196,7 +196,7 @@ async def test_a_folder_is_not_said_to_be_the_same_while_changes_are_gathered(ma
         assert (state.pending_files, summary(state)) == (0, "is being compared")
 
 
-async def test_a_folder_that_only_follows_the_store_waits_for_files_and_can_be_made_again(machine, world, folder):
+async def test_a_download_only_folder_waits_for_files_and_can_be_recreated(machine, world, folder):
     machine.add(folder, direction="down")
     async with machine.running(is_same):
         await world.put("k/a")
@@ -210,7 +210,7 @@ async def test_a_folder_that_only_follows_the_store_waits_for_files_and_can_be_m
     assert on_disk(folder) == {"a": b"x"}
 
 
-async def test_a_folder_goes_on_soon_after_the_cluster_can_decide_again(machine, world, folder, monkeypatch):
+async def test_a_folder_resumes_soon_after_the_cluster_has_a_leader_again(machine, world, folder, monkeypatch):
     machine.add(folder)
     monkeypatch.setattr(worker, "FAILED_S", (3600.0,))
 
@@ -232,7 +232,7 @@ async def test_a_folder_goes_on_soon_after_the_cluster_can_decide_again(machine,
 
 
 @pytest.mark.parametrize("next_", ["is stored", "is refused at first", "comes from others"])
-async def test_a_version_stored_without_an_answer_is_in_no_conflict_later(machine, world, folder, monkeypatch, next_):
+async def test_an_upload_whose_response_was_lost_causes_no_conflict_later(machine, world, folder, monkeypatch, next_):
     others = next_ == "comes from others"
     machine.add(folder)
     is_refused = next_ == "is refused at first"
@@ -260,7 +260,7 @@ async def test_a_version_stored_without_an_answer_is_in_no_conflict_later(machin
     assert await world.client.retrieve(world.key("k/a")) == (folder / "a").read_bytes()
 
 
-async def test_a_version_that_arrived_without_a_record_is_in_no_conflict_with_the_next_one(machine, world, folder):
+async def test_an_unrecorded_download_does_not_conflict_with_the_next_version(machine, world, folder):
     machine.add(folder)
     (folder / "a").write_text("first")
     async with machine.running():
@@ -273,7 +273,7 @@ async def test_a_version_that_arrived_without_a_record_is_in_no_conflict_with_th
     assert on_disk(folder) == {"a": b"the third"}
 
 
-async def test_a_pause_and_a_change_of_the_list_take_effect_at_once(machine, world, folder, tmp_path):
+async def test_a_pause_and_a_change_of_the_list_take_effect_immediately(machine, world, folder, tmp_path):
     made = machine.add(folder)
     async with machine.running(is_same):
         machine.change(lambda folders: folders.__setitem__(0, msgspec.structs.replace(made, paused=True)))
@@ -288,7 +288,7 @@ async def test_a_pause_and_a_change_of_the_list_take_effect_at_once(machine, wor
         assert not (machine.place / f"{other.id}.state").exists()
 
 
-async def test_what_the_system_does_not_let_watch_is_told_with_the_remedy(machine, tmp_path, monkeypatch):
+async def test_unwatchable_directories_are_reported_with_the_remedy(machine, tmp_path, monkeypatch):
     from inotify_simple import INotify
 
     monkeypatch.setattr(INotify, "add_watch", refusing(errno.ENOSPC))
@@ -305,13 +305,13 @@ async def test_a_conflict_is_listed_until_somebody_has_chosen(machine, world, fo
     async with machine.running(is_same) as state:
         (copy,) = state.conflicts
         assert Path(copy).read_text() == "mine" and (folder / "letter.txt").read_text() == "theirs"
-        assert sum("another version is stored" in line for line in machine.log) == 1
+        assert sum("conflicts with the stored version" in line for line in machine.log) == 1
         Path(copy).replace(folder / "letter.txt")
         await machine.until(lambda state: not state.conflicts)
         assert await world.names() == ["k/letter.txt"]
 
 
-async def test_after_some_days_all_folders_are_the_same_and_nothing_is_lost(world, tmp_path):
+async def test_after_some_days_all_folders_are_in_sync_and_nothing_is_lost(world, tmp_path):
     """`make months` lives longer."""
     await month(world, tmp_path, seed=1, days=4)
 

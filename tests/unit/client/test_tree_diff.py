@@ -1,4 +1,4 @@
-"""A folder beside the store: what belongs together, what is the same, and what cannot be judged."""
+"""Comparing a directory with its keys: how files and keys are paired, which match, and which cannot be compared."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""Synchronising as long as somebody watches: what is compared after which event."""
+"""Continuous sync (`sync --watch`): which keys are compared after each kind of event."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ from .conftest import Watcher, fill, refusing, write
 from .test_folder_sync import sync_options
 
 
-async def test_changes_are_gathered_and_too_many_mean_everything():
+async def test_changes_are_debounced_and_too_many_cause_a_full_comparison():
     changes = Changes()
     changes.gather_s = 0.01
     assert await changes.next(0) == set(), "after the time without a change, everything is compared"
@@ -84,7 +84,7 @@ async def watching(world, folder, direction, key="k", **options):
                 await task
 
 
-async def test_changes_on_disk_are_stored_while_the_node_goes_and_comes(world, folder):
+async def test_changes_on_disk_are_stored_while_the_node_restarts(world, folder):
     write(folder / "a")
     async with watching(world, folder, Direction.UP) as watcher:
         await watcher.until("store k/a")
@@ -101,7 +101,7 @@ async def test_changes_on_disk_are_stored_while_the_node_goes_and_comes(world, f
 
 
 @pytest.mark.parametrize("above", ["", "k/"], ids=["the key itself", "a folder below it"])
-async def test_changes_are_stored_in_the_folder_that_the_store_spells_otherwise(world, folder, above):
+async def test_changes_are_stored_under_the_prefix_as_the_cluster_spells_it(world, folder, above):
     """Typed and on this disk composed, and in the store decomposed, as from a folder that came from a Mac."""
     typed, stored = (unicodedata.normalize(form, "Bücher") for form in ("NFC", "NFD"))
     books = folder / typed
