@@ -1,1 +1,1 @@
-"""The terminal dashboard. Talks to nodes only through `dfs_core.client` and `dfs_core.local`."""
+"""The terminal dashboard. It reaches nodes only through `dfs_core.client` and `dfs_core.local`."""

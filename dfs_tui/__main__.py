@@ -1,7 +1,7 @@
-"""The `dfs-tui` command: read the arguments, build the dashboard, run it.
+"""The `dfs-tui` command: parse the arguments, build the dashboard and run it.
 
-`--help` and `--version` do not import the dashboard. Otherwise a first picture is drawn before Textual is imported, and
-the dashboard is on screen before the client is imported.
+Imports are deferred for a fast start. `--help` and `--version` do not import the dashboard at all. Otherwise a splash
+screen is drawn before Textual is imported, and the dashboard is on screen before the client is imported.
 """
 
 from __future__ import annotations
@@ -23,19 +23,19 @@ if TYPE_CHECKING:
     from dfs_tui.cluster.source import Clock, Source
 
 NODES = 3
-LOCAL = "local"  # the cluster of `dfs-core local`
+LOCAL = "local"  # label of the cluster of `dfs-core local`
 
-OWN = "this machine"  # the cluster of the node that 'dfs-core init' or 'join' created on this machine
+OWN = "this machine"  # label of the cluster of the node that 'dfs-core init' or 'join' created on this machine
 
 EPILOG = """\
-Without options: this machine's own node is shown, if 'dfs-core init' or 'dfs-core join' has made one. Else a local
-cluster of three nodes is started (or shown, if it runs already). The data is under DFS_HOME, or the platform's
-folder for user data.
+Without options, dfs-tui shows this machine's own node, if 'dfs-core init' or 'dfs-core join' has created one.
+Otherwise it starts a local cluster of three nodes, or shows it if it is already running. The data is kept in DFS_HOME
+or in the platform's user data directory.
 """
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the dashboard until the user leaves. Returns the exit code."""
+    """Run the dashboard until the user quits, and return the exit code."""
     options = options_of(arguments)
     if options.version:
         from dfs_core import __version__
@@ -67,48 +67,50 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 print(line, file=sys.stderr)
         return code
     if not in_browser(os.environ) and (not sys.stdout.isatty() or not sys.stdin.isatty()):
-        print("dfs-tui: needs a terminal; 'dfs-core status' prints the same facts", file=sys.stderr)
+        print("dfs-tui: needs a terminal; 'dfs-core status' prints the same information", file=sys.stderr)
         return 2
     if not in_browser(os.environ) and not (sys.stderr and sys.stderr.isatty()):
-        print("dfs-tui: draws on standard error, which is no terminal here; leave out its redirection (2>)")
+        print("dfs-tui: draws on standard error, which is not a terminal here; remove the redirection (2>)")
         return 2
     return _run(options)
 
 
 def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
-    """Parse the command line. Exits with a message if it is wrong."""
+    """Parse the command line. Exits with a usage message if it is invalid."""
     parser = argparse.ArgumentParser(
         prog="dfs-tui",
         description="Show and control a dfs cluster in the terminal.",
         epilog=EPILOG,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    where = parser.add_argument_group("which cluster", "given several times, w lists them")
+    where = parser.add_argument_group(
+        "which cluster", "options can be repeated; press w in the dashboard to list the clusters"
+    )
     where.add_argument("--data-dir", metavar="D", action="append", help="the running node whose data is in D")
-    where.add_argument("--control", metavar="SOCKET", action="append", help="the running node behind this socket")
-    where.add_argument("--connect", metavar="HOST:PORT", action="append", help="a node elsewhere, as its operator")
-    where.add_argument("--operator-dir", metavar="D", default="", help="the operator's folder, made by 'dfs-core join'")
-    where.add_argument("--local", action="store_true", help="the local cluster, also on a machine with its own node")
-    where.add_argument("--demo", action="store_true", help="five nodes with some files, deleted at the end")
+    where.add_argument("--control", metavar="SOCKET", action="append", help="the running node with this control socket")
+    where.add_argument("--connect", metavar="HOST:PORT", action="append", help="a remote node, as an operator")
+    where.add_argument("--operator-dir", metavar="D", default="", help="the operator directory from 'dfs-core join'")
+    where.add_argument("--local", action="store_true", help="the local cluster, even if this machine has its own node")
+    where.add_argument("--demo", action="store_true", help="five nodes with sample files, deleted on exit")
     where.add_argument("--replay", metavar="FILE", action="append", help="a session recorded with --record")
     parser.add_argument("--record", metavar="FILE", help="record the first cluster in FILE, for --replay")
     parser.add_argument("--speed", metavar="X", type=speed, default=1.0, help="play a recording X times as fast")
     parser.add_argument("--read-only", action="store_true", help="show only: nothing can be changed")
-    parser.add_argument("--detached", action="store_true", help="leave nodes started here running, without asking")
-    parser.add_argument("--owned", action="store_true", help="stop nodes started here at the end, without asking")
+    parser.add_argument("--detached", action="store_true", help="on exit, leave started nodes running without asking")
+    parser.add_argument("--owned", action="store_true", help="on exit, stop started nodes without asking")
     parser.add_argument(
         "--web", metavar="HOST:PORT", nargs="?", const="", help="serve the dashboard to a browser (127.0.0.1:7480)"
     )
-    parser.add_argument("--nodes", metavar="N", type=between(1, 50), help="nodes of a new local cluster (default 3)")
+    parser.add_argument("--nodes", metavar="N", type=between(1, 50), help="size of a new local cluster (default 3)")
     parser.add_argument(
         "--base-port", metavar="P", type=between(1024, 65000), help="ports of a new local cluster, from P upwards"
     )
-    parser.add_argument("--ascii", action="store_true", help="draw with ASCII only (also without a UTF-8 locale)")
+    parser.add_argument("--ascii", action="store_true", help="draw with ASCII only (default without a UTF-8 locale)")
     parser.add_argument("--no-mouse", action="store_true", help="leave the mouse to the terminal, to select text")
     parser.add_argument(
         "--print-settings", action="store_true", help="print a settings file with the defaults and exit"
     )
-    parser.add_argument("--keys", action="store_true", help="print all keys as a Markdown document and exit")
+    parser.add_argument("--keys", action="store_true", help="print all key bindings as Markdown and exit")
     parser.add_argument("--version", action="store_true", help="print the version and exit")
     options = parser.parse_args(arguments)
     if options.detached and options.owned:
@@ -119,7 +121,7 @@ def options_of(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def speed(text: str) -> float:
-    """A number from 0.1 to 100."""
+    """Parse the value of --speed. Raises ArgumentTypeError unless it is a number from 0.1 to 100."""
     with contextlib.suppress(ValueError):
         if 0.1 <= float(text) <= 100:
             return float(text)
@@ -127,7 +129,7 @@ def speed(text: str) -> float:
 
 
 def between(low: int, high: int) -> Callable[[str], int]:
-    """A parser for a whole number from `low` to `high`, as `dfs-core local up` takes it."""
+    """Return an argparse type that accepts whole numbers from `low` to `high`, like those of `dfs-core local up`."""
 
     def read(text: str) -> int:
         if text.isdecimal() and low <= int(text) <= high:
@@ -139,7 +141,7 @@ def between(low: int, high: int) -> Callable[[str], int]:
 
 def _run(options: argparse.Namespace) -> int:
     from dfs_tui.startup.shutdown import Shutdown
-    from dfs_tui.startup.splash import FirstPicture
+    from dfs_tui.startup.splash import SplashScreen
     from dfs_tui.widgets.cells import ASCII, UNICODE
     from dfs_tui.widgets.format import Terminal
 
@@ -149,9 +151,9 @@ def _run(options: argparse.Namespace) -> int:
     plain = options.ascii or not (in_browser(os.environ) or speaks_unicode(os.environ))
     glyphs = ASCII if plain else UNICODE
     Terminal.ascii_only = plain
-    opening = FirstPicture(first_label(options), glyphs, os.environ)
-    with Shutdown(opening.restore, is_process=True) as ending, opening:
-        gc.disable()  # until everything is imported: modules are never freed
+    splash = SplashScreen(first_label(options), glyphs, os.environ)
+    with Shutdown(splash.restore, is_process=True) as shutdown, splash:
+        gc.disable()  # until the imports are done; modules are never freed, so collecting would waste time
         from dfs_core.local import DfsError
         from dfs_tui.app.dashboard import DfsApp
         from dfs_tui.app.event_bridge import Bridge
@@ -163,7 +165,7 @@ def _run(options: argparse.Namespace) -> int:
         try:
             clusters = clusters_of(options)
         except DfsError as error:
-            opening.restore()
+            splash.restore()
             print(f"dfs-tui: {error}", file=sys.stderr)
             return 2
         app = DfsApp(Bridge(clusters[0].make(clock), clock, read_only=options.read_only), glyphs)
@@ -182,7 +184,7 @@ def _run(options: argparse.Namespace) -> int:
         capabilities = Capabilities(app.settings.pictures, os.environ)
         if not plain and not app.no_color:
             Terminal.graphics = capabilities.graphics
-        app.driver_class, app.clear_pictures = opening.driver(capabilities) or app.driver_class, capabilities.clear
+        app.driver_class, app.clear_pictures = splash.driver(capabilities) or app.driver_class, capabilities.clear
         if in_browser(os.environ):
             from dfs_tui.web.driver import BrowserDriver
 
@@ -190,17 +192,17 @@ def _run(options: argparse.Namespace) -> int:
         if recorder is not None:
             app.bridge.tap = recorder.take
         tells_nodes = any(each.label == LOCAL for each in clusters) and not in_browser(os.environ)
-        ending.last_message = partial(last_message, app, tells_nodes=tells_nodes)
-        run.run(app, opening, ending)
+        shutdown.last_message = partial(last_message, app, tells_nodes=tells_nodes)
+        run.run(app, splash, shutdown)
     if recorder is not None:
         recorder.close()
         if recorder.trouble:
-            print(f"dfs-tui: not all was recorded: {recorder.trouble}", file=sys.stderr)
-    return ending.code or app.return_code or 0
+            print(f"dfs-tui: the recording is incomplete: {recorder.trouble}", file=sys.stderr)
+    return shutdown.code or app.return_code or 0
 
 
 def last_message(app: DfsApp, *, tells_nodes: bool) -> str:
-    """What to print at the very end: opened files with changes that are not stored, and which nodes still run."""
+    """Return the text to print on exit: opened files whose changes are not stored, and the nodes that still run."""
     from dfs_core.util.format import escaped
     from dfs_tui.startup.shutdown import still_running
 
@@ -212,22 +214,25 @@ def last_message(app: DfsApp, *, tells_nodes: bool) -> str:
 
 
 def _recorder(path: str) -> Recorder | None:
-    """Record the session in a new file. Prints an error and returns None if the file cannot be created."""
+    """Return a recorder that writes to the new file `path`. Prints an error and returns None if it cannot be
+    created.
+    """
     from dfs_tui.cluster.recording import Recorder
     from dfs_tui.cluster.source import SystemClock
 
     try:
         return Recorder(Path(path).expanduser(), SystemClock())
-    except (OSError, RuntimeError) as error:  # RuntimeError: no home folder is known
+    except (OSError, RuntimeError) as error:  # RuntimeError: the home directory is unknown
         print(f"dfs-tui: --record: {path}: {getattr(error, 'strerror', None) or error}", file=sys.stderr)
         return None
 
 
 @dataclass(frozen=True)
 class Cluster:
-    """A cluster that can be shown. `make` creates its source; before that, nothing is dialled or started.
+    """A cluster that the dashboard can show. Nothing is connected or started until `make` creates its source.
 
-    `place`: where it is, as `cluster.places.dial` takes it; None: the label says it.
+    `location` is its address or path in the form that `cluster.connect.dial` takes, or None if the label is the
+    location.
     """
 
     label: str
@@ -236,23 +241,23 @@ class Cluster:
 
 
 def _as_path(name: str) -> str:
-    """A path as a place, which cannot be taken for an address."""
+    """Return the path with "./" in front if it has no slash, so that it cannot be mistaken for a network address."""
     return name if "/" in name else f"./{name}"
 
 
 def clusters_of(options: argparse.Namespace) -> list[Cluster]:
-    """The clusters to show, in the order of the kinds of options.
+    """Return the clusters that the command line selects, grouped by option.
 
-    Without any option: this machine's own node, else the local cluster. DfsError: it cannot be determined whether this
-    machine has a node.
+    Without any option, this is the cluster of this machine's own node, or else the local cluster. Raises DfsError if it
+    cannot be determined whether this machine has a node.
     """
     from dfs_core.local import local_root, own_node
     from dfs_tui.cluster import connect as places
     from dfs_tui.widgets.format import printable
 
     found = [Cluster("demo", places.demo)] if options.demo else []
-    for folder in options.data_dir or ():
-        found.append(Cluster(printable(folder), partial(places.attached, data_dir=folder), _as_path(folder)))
+    for data_dir in options.data_dir or ():
+        found.append(Cluster(printable(data_dir), partial(places.attached, data_dir=data_dir), _as_path(data_dir)))
     for control in options.control or ():
         found.append(Cluster(printable(control), partial(places.attached, control=control), _as_path(control)))
     for address in options.connect or ():
@@ -267,15 +272,15 @@ def clusters_of(options: argparse.Namespace) -> list[Cluster]:
     if own is not None:
         found.append(_own_cluster(own))
     if not found or wants_local:
-        local_root()  # raises an error that says why there can be none
+        local_root()  # raises DfsError, with the reason, if the local cluster has no directory to live in
         found.append(_local_cluster(options))
     return found
 
 
-def _own_cluster(folder: Path) -> Cluster:
+def _own_cluster(data_dir: Path) -> Cluster:
     from dfs_tui.cluster.connect import attached
 
-    return Cluster(OWN, partial(attached, data_dir=str(folder), label=OWN), str(folder))
+    return Cluster(OWN, partial(attached, data_dir=str(data_dir), label=OWN), str(data_dir))
 
 
 def _local_cluster(options: argparse.Namespace) -> Cluster:
@@ -286,7 +291,7 @@ def _local_cluster(options: argparse.Namespace) -> Cluster:
 
 
 def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Cluster]:
-    """The other clusters that this user has: on this machine, and `named` in the settings with their places."""
+    """Return the user's other clusters: those on this machine, and `named` (label to location) from the settings."""
     if options.demo or options.replay:
         return []
     from dfs_core.local import DfsError, local_root, own_node
@@ -294,17 +299,17 @@ def others_of(options: argparse.Namespace, named: Mapping[str, str]) -> list[Clu
     from dfs_tui.cluster.connect import source_at
 
     found = []
-    with contextlib.suppress(DfsError):  # what cannot be read is no cluster of this user
+    with contextlib.suppress(DfsError):  # skip clusters that this user cannot read
         if (own := own_node()) is not None:
             found.append(_own_cluster(own))
         if read_cluster(local_root()) is not None:
             found.append(_local_cluster(options))
     at = partial(source_at, operator_folder=options.operator_dir)
-    return [*found, *(Cluster(label, partial(at, place=place), place) for label, place in named.items())]
+    return [*found, *(Cluster(label, partial(at, location=where), where) for label, where in named.items())]
 
 
 def first_label(options: argparse.Namespace) -> str:
-    """The label of the first cluster, known before anything is imported."""
+    """Return the label of the first cluster for the splash screen, without importing anything."""
     if options.demo:
         return "demo"
     named = [*(options.data_dir or ()), *(options.control or ()), *(options.connect or ())]
@@ -313,12 +318,12 @@ def first_label(options: argparse.Namespace) -> str:
 
 
 def in_browser(variables: Mapping[str, str]) -> bool:
-    """Does this dashboard run in a browser window started by `--web`?"""
+    """Return whether this process is a dashboard that `--web` started for a browser window."""
     return variables.get("TEXTUAL_DRIVER", "").endswith(":WebDriver")
 
 
 def without_web(arguments: Sequence[str]) -> list[str]:
-    """The command line for the dashboard in a browser window: the same without `--web`."""
+    """Return `arguments` without `--web` and its value, as the command line for the dashboard in a browser window."""
     left: list[str] = []
     rest = iter(arguments)
     for argument in rest:
@@ -331,7 +336,7 @@ def without_web(arguments: Sequence[str]) -> list[str]:
 
 
 def speaks_unicode(variables: Mapping[str, str]) -> bool:
-    """Does the locale promise more than ASCII?"""
+    """Return whether the locale in the environment `variables` uses a Unicode encoding."""
     locale = variables.get("LC_ALL") or variables.get("LC_CTYPE") or variables.get("LANG") or ""
     return "utf" in locale.lower()
 

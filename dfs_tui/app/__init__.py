@@ -1,1 +1,1 @@
-"""The app and its controllers. Only they act on events."""
+"""The Textual app that ties the views together, with its controllers, command line, settings and status lines."""

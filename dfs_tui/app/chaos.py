@@ -1,4 +1,4 @@
-"""`:chaos`: kill or freeze local nodes and cut links for a while, to watch the cluster recover."""
+"""The `:chaos` command: kill or freeze local nodes and cut connections for a while, to watch the cluster recover."""
 
 from __future__ import annotations
 
@@ -22,18 +22,19 @@ from dfs_tui.widgets import format as fmt
 NODES_LEAST = 3
 SECONDS_DEFAULT = 30
 SECONDS_LEAST, SECONDS_MOST = 10, 3600
-CUTS, FREEZES = 0.3, 0.3  # shares of the rounds that cut a link or freeze a node
+CUTS, FREEZES = 0.3, 0.3  # fractions of the rounds that cut a connection or freeze a node
 _UNITS = {"": 1, "s": 1, "m": 60, "h": 3600}
 
 
 class NoPlan(Exception):
-    """There can be no plan; the text says why."""
+    """A chaos run is not possible. The message explains why."""
 
 
 class Step(msgspec.Struct, frozen=True):
-    """After `at_s` seconds: kill, start or freeze `node`, or cut or mend its link to `other`.
+    """One step of a chaos plan, due `at_s` seconds after the start.
 
-    `for_s`: after this time, a cut link or a frozen process recovers by itself.
+    `action` is "kill", "start" or "freeze" for `node`, or "cut" or "mend" (restore) for its connection to `other`. A
+    cut connection or frozen process recovers by itself after `for_s` seconds.
     """
 
     at_s: float
@@ -44,141 +45,144 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """All steps in order."""
+    """A chaos run: its duration, its random seed and its steps in order."""
 
     seconds: float
     seed: int
     steps: tuple[Step, ...]
 
     def of(self, action: str) -> list[Step]:
-        """The steps of this kind."""
+        """Return the steps whose action is `action`."""
         return [step for step in self.steps if step.action == action]
 
-    def listed(self, action: str, most: int = 4) -> str:
-        """The same as text."""
+    def listed(self, action: str, limit: int = 4) -> str:
+        """Describe the steps whose action is `action` in one line, listing at most `limit` of them."""
         steps = self.of(action)
         each = (
-            f"{step.node}{f' from {step.other}' * bool(step.other)} after {step.at_s:.0f} s" for step in steps[:most]
+            f"{step.node}{f' from {step.other}' * bool(step.other)} after {step.at_s:.0f} s" for step in steps[:limit]
         )
-        return ", ".join(each) + (f" and {len(steps) - most} more" if len(steps) > most else "")
+        return ", ".join(each) + (f" and {len(steps) - limit} more" if len(steps) > limit else "")
 
 
 def plan(nodes: Sequence[str], seconds: float, seed: int) -> Plan:
-    """Rounds of trouble among `nodes`; the first one kills a node. The same seed gives the same plan.
+    """Plan rounds of random failures among `nodes`. The first round kills nodes. The same seed gives the same plan.
 
-    At most a minority of the nodes is down at a time, and each is started again before the next trouble. NoPlan: there
-    are too few nodes.
+    At most a minority of the nodes is down at any time, and all are started again before the next round. Raises
+    ChaosError if there are too few nodes.
     """
     if len(nodes) < NODES_LEAST:
-        raise NoPlan(f"it takes {NODES_LEAST} local nodes that run; a adds one, S starts one")
-    dice = random.Random(seed)
-    most = (len(nodes) - 1) // 2
+        raise NoPlan(f"it needs {NODES_LEAST} running local nodes; press a to add one, S to start one")
+    rng = random.Random(seed)
+    max_down = (len(nodes) - 1) // 2
     steps: list[Step] = []
     at = 1.0
     while at + 4 <= seconds:
-        down = min(dice.uniform(4, 9), seconds - at)
-        round_is = dice.random() if steps else 1.0
-        if round_is < CUTS:
-            one, other = dice.sample(sorted(nodes), 2)
+        down = min(rng.uniform(4, 9), seconds - at)
+        roll = rng.random() if steps else 1.0
+        if roll < CUTS:
+            one, other = rng.sample(sorted(nodes), 2)
             steps.append(Step(round(at, 1), "cut", one, other, math.ceil(down) + 1.0))
             steps.append(Step(round(at + down, 1), "mend", one, other))
-        elif round_is < CUTS + FREEZES:
-            steps.append(Step(round(at, 1), "freeze", dice.choice(sorted(nodes)), for_s=round(down, 1)))
+        elif roll < CUTS + FREEZES:
+            steps.append(Step(round(at, 1), "freeze", rng.choice(sorted(nodes)), for_s=round(down, 1)))
         else:
-            victims = dice.sample(sorted(nodes), dice.randint(1, most))
+            victims = rng.sample(sorted(nodes), rng.randint(1, max_down))
             steps += [Step(round(at, 1), "kill", node) for node in victims]
             steps += [Step(round(at + down, 1), "start", node) for node in victims]
-        at += down + dice.uniform(3, 6)
+        at += down + rng.uniform(3, 6)
     return Plan(seconds, seed, tuple(steps))
 
 
 def seconds_of(text: str) -> int:
-    """Convert 30, 30s, 2m or 1h to seconds. NoPlan: the text is something else, or the time too short or too long."""
+    """Convert 30, 30s, 2m or 1h to seconds. Raises ChaosError if the text is invalid or the duration out of range."""
     found = re.fullmatch(r"([0-9]{1,6})([smh]?)", text.strip().casefold())
     seconds = int(found[1]) * _UNITS[found[2]] if found is not None else -1
     if not SECONDS_LEAST <= seconds <= SECONDS_MOST:
-        raise NoPlan(f"for how long? {SECONDS_LEAST}s to {SECONDS_MOST // 3600}h, like 30s or 2m; not '{text}'")
+        raise NoPlan(f"the duration must be {SECONDS_LEAST}s to {SECONDS_MOST // 3600}h, like 30s or 2m; not '{text}'")
     return seconds
 
 
-def words(made: Plan) -> list[str]:
-    """The plan as text."""
-    cuts, frozen = made.listed("cut"), made.listed("freeze")
+def words(chaos_plan: Plan) -> list[str]:
+    """Return the paragraphs that describe a chaos plan in the confirmation dialog."""
+    cuts, frozen = chaos_plan.listed("cut"), chaos_plan.listed("freeze")
     return [
-        f"For {made.seconds:.0f} s, nodes of this machine are ended at once, as in a crash (SIGKILL), and started "
+        f"For {chaos_plan.seconds:.0f} s, nodes of this machine are killed, as in a crash (SIGKILL), and started "
         "again some seconds later:",
-        f"{made.listed('kill', 8)}.",
-        *((f"Links are cut for some seconds (a ban): {cuts}.",) if cuts else ()),
+        f"{chaos_plan.listed('kill', 8)}.",
+        *((f"Connections are cut for some seconds (a ban): {cuts}.",) if cuts else ()),
         *((f"A node is frozen for some seconds (SIGSTOP): {frozen}.",) if frozen else ()),
         "",
-        "Never more than a minority is down, and no node is killed if files would become unreadable. At the end "
-        "all run again.",
-        f"':chaos stop' ends it before; ':chaos {made.seconds:.0f}s {made.seed}' repeats this run.",
+        "At most a minority is down, and no node is killed if files would become unreadable. At the end "
+        "all nodes run again.",
+        f"':chaos stop' ends it early; ':chaos {chaos_plan.seconds:.0f}s {chaos_plan.seed}' repeats this run.",
     ]
 
 
 class Chaos(Controller):
-    """One plan at a time. However it ends, killed nodes start again, frozen ones continue and cut links are mended."""
+    """Runs one chaos plan at a time.
+
+    However the run ends, killed nodes are started again, frozen nodes resume and cut connections are restored.
+    """
 
     def prepare(self) -> None:
         self._plan: Plan | None = None
         self._killed: list[str] = []  # killed by the plan and not started again yet
-        self._cut: list[tuple[PeerLink, float]] = []  # with the end of each ban
+        self._cut: list[tuple[PeerLink, float]] = []  # each with the time at which its ban expires
 
     def obey(self, arguments: tuple[str, ...]) -> None:
-        """Carry out `:chaos [30s] [SEED]` or `:chaos stop`. Asks before anything happens."""
+        """Handle `:chaos [30s] [SEED]` or `:chaos stop`. A run starts only after the user confirms it."""
         if arguments == ("stop",):
             self._stop_chaos()
             return
         try:
-            made = self._planned(arguments)
+            chaos_plan = self._make_plan(arguments)
         except NoPlan as error:
             self.say(f"No chaos: {error}", Level.WARNING)
             return
-        self.confirm("Chaos?", words(made), ("c", "Do it", lambda: self._begin(made)), danger=True)
+        self.confirm("Chaos?", words(chaos_plan), ("c", "Do it", lambda: self._begin(chaos_plan)), danger=True)
 
-    def _planned(self, arguments: tuple[str, ...]) -> Plan:
+    def _make_plan(self, arguments: tuple[str, ...]) -> Plan:
         if self.app.read_only:
             raise NoPlan("this dashboard was opened with --read-only")
         if not self.bridge.view.can_run_nodes:
-            raise NoPlan("it is for clusters whose nodes run on this machine")
+            raise NoPlan("it works only on clusters whose nodes run on this machine")
         if self._plan is not None:
             raise NoPlan("it is already running; ':chaos stop' ends it")
         duration, seed = (*arguments, "", "")[:2]
         if seed and not seed.isdecimal():
-            raise NoPlan(f"the seed is a number, not '{seed}'")
+            raise NoPlan(f"the seed must be a number, not '{seed}'")
         running = [row.id for row in node_rows(self.bridge.view) if row.local and row.node and row.state not in GONE]
         seconds = seconds_of(duration) if duration else SECONDS_DEFAULT
         return plan(running, seconds, int(seed) if seed else int(self.bridge.wall()) % 10_000)
 
-    def _begin(self, made: Plan) -> None:
-        self._plan = made
+    def _begin(self, chaos_plan: Plan) -> None:
+        self._plan = chaos_plan
         self.app.enter("cluster")
-        self.run(self._carry_out(made), "chaos", "chaos", exclusive=True)
+        self.run(self._run_plan(chaos_plan), "chaos", "chaos", exclusive=True)
 
-    async def _carry_out(self, made: Plan) -> None:
+    async def _run_plan(self, chaos_plan: Plan) -> None:
         bridge, began = self.bridge, self.bridge.now()
-        bridge.note(Level.WARNING, f"Chaos begins: {made.seconds:.0f} s, seed {made.seed}")
-        for step in made.steps:
+        bridge.note(Level.WARNING, f"Chaos begins: {chaos_plan.seconds:.0f} s, seed {chaos_plan.seed}")
+        for step in chaos_plan.steps:
             await bridge.clock.sleep(max(began + step.at_s - bridge.now(), 0.0))
-            await self._take(step)
+            await self._run_step(step)
         self._plan = None
-        planned = ", ".join(fmt.plural(len(found), w) for w in ("kill", "freeze", "cut") if (found := made.of(w)))
+        planned = ", ".join(fmt.plural(len(found), w) for w in ("kill", "freeze", "cut") if (found := chaos_plan.of(w)))
         bridge.note(Level.INFO, f"Chaos is over ({planned} planned), every node runs again")
 
-    async def _take(self, step: Step) -> None:
+    async def _run_step(self, step: Step) -> None:
         match step.action:
             case "kill" | "freeze":
-                await self._stop(step)
+                await self._kill_or_freeze(step)
             case "cut":
-                await self._part(step)
+                await self._cut_link(step)
             case "mend":
-                await self._mend()
+                await self._restore_links()
             case _ if step.node in self._killed:
                 await self._start_again(step.node)
 
-    async def _stop(self, step: Step) -> None:
-        """Kill a node, or freeze it for a while, if the cluster can spare it."""
+    async def _kill_or_freeze(self, step: Step) -> None:
+        """Kill the step's node or freeze it for a while, unless files would become unreadable or uploads would fail."""
         name = step.node
         row = next((row for row in node_rows(self.bridge.view) if row.id == name and row.state not in GONE), None)
         if row is None or consequences(self.bridge.view, row).grave:
@@ -186,18 +190,18 @@ class Chaos(Controller):
         elif step.action == "kill":
             self._killed.append(name)
             await run_node(self.bridge, "kill", name)
-        else:  # it continues at once when the plan or this program ends
+        else:  # the node resumes immediately if the run or the dashboard ends
             await freeze_node(self.bridge, name, row.pid, step.for_s)
 
-    async def _part(self, step: Step) -> None:
-        """Cut a link. The node refuses if it would lose the majority."""
+    async def _cut_link(self, step: Step) -> None:
+        """Cut the connection between two nodes with a ban. The node refuses if that would cost it the majority."""
         links = peer_links(self.bridge.view)
         link = next((each for each in links if (each.seen_by, each.name) == (step.node, step.other)), None)
         if link is not None and not link.peer.banned_s:
             self._cut.append((link, self.bridge.now() + step.for_s))
             await ban(self.bridge, link, (step.for_s, f"{step.for_s:.0f}s"))
 
-    async def _mend(self) -> None:
+    async def _restore_links(self) -> None:
         cut, self._cut = self._cut, []
         for link, until in cut:
             if self.bridge.now() < until:
@@ -211,12 +215,12 @@ class Chaos(Controller):
         if self._plan is None:
             self.say("There is no chaos to stop.", Level.WARNING)
             return
-        self.bridge.note(Level.INFO, "Chaos is stopped; killed nodes start again, cut links are restored")
+        self.bridge.note(Level.INFO, "Chaos is stopped; killed nodes start again, cut connections are restored")
         self.run(self.end(), "calm", "nodes")
 
     async def end(self, *, restore: bool = True) -> None:
-        """End the plan, if there is one. `restore`: undo what it did."""
+        """Cancel the current chaos run, if any. If `restore` is true, restart killed nodes and restore connections."""
         self._plan = None
         self.app.workers.cancel_group(self.app, "chaos")
         if restore:
-            await asyncio.gather(self._mend(), *(self._start_again(name) for name in list(self._killed)))
+            await asyncio.gather(self._restore_links(), *(self._start_again(name) for name in list(self._killed)))

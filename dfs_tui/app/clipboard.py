@@ -1,7 +1,7 @@
-"""Menus with the texts of a row that can be copied. The id of each item is the text itself.
+"""Menu items for copying the values of a row to the clipboard. The id of each item is the text to copy.
 
-The text reaches the terminal encoded (OSC 52), so control characters in it have no effect. Names in commands are
-quoted.
+The text is sent to the terminal encoded (OSC 52), so control characters in it have no effect. Names in commands are
+shell-quoted.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from dfs_tui.widgets.cells import Item
 Copyable = AccessEntry | ActivityEntry | Gateway | KeyEntry | LogLine | NodeRow | PeerLink | Transfer
 
 
-def items_of(row: Copyable | None, place: str = "") -> list[Item]:
-    """The texts of what a row shows, without empty ones. `place`: the path that a key was written to."""
-    found = _texts_of(row, place) if row is not None else []
+def items_of(row: Copyable | None, local_path: str = "") -> list[Item]:
+    """Return a menu item for each non-empty value of `row`. `local_path` is where the row's key was downloaded to."""
+    found = _texts_of(row, local_path) if row is not None else []
     return [Item(text, key, label, fmt.clip_middle(text, 44, "...")) for key, label, text in found if text]
 
 
-def _texts_of(row: Copyable, place: str) -> list[tuple[str, str, str]]:
+def _texts_of(row: Copyable, local_path: str) -> list[tuple[str, str, str]]:
     match row:
         case KeyEntry(key=key) if key.endswith("/"):
             return [("k", "Folder", key), ("l", "Command", f"dfs-core retrieve -r {shell_word(key)}")]
@@ -36,8 +36,8 @@ def _texts_of(row: Copyable, place: str) -> list[tuple[str, str, str]]:
                 ("h", "Hash", row.hash),
                 ("v", "Version", str(row.version)),
                 ("l", "Command", f"dfs-core retrieve {shell_word(key)} ."),
-                ("s", "Facts", f"dfs-core stat {shell_word(key)}"),
-                ("p", "Place", place),
+                ("s", "Metadata", f"dfs-core stat {shell_word(key)}"),
+                ("p", "Path", local_path),
             ]
         case Gateway():
             return [("a", "Address", row.address)]
@@ -48,9 +48,9 @@ def _texts_of(row: Copyable, place: str) -> list[tuple[str, str, str]]:
             return [("n", "Name", row.name), ("i", "Id", row.node), *about]
         case PeerLink():
             ends = f"{row.seen_by} > {row.name}"
-            return [("l", "Link", ends), ("a", "Address", row.address), ("e", "Trouble", row.peer.error)]
+            return [("l", "Connection", ends), ("a", "Address", row.address), ("e", "Error", row.peer.error)]
         case Transfer():
-            return [("k", "Name", row.name), ("p", "Place", row.path or row.place), ("o", "Outcome", row.text)]
+            return [("k", "Name", row.name), ("p", "Path", row.path or row.place), ("o", "Outcome", row.text)]
         case LogLine():
             return [
                 ("t", "Text", row.text),

@@ -1,7 +1,7 @@
-"""Which cluster is on screen: switching, reconnecting, and what happens to its nodes when the user leaves.
+"""Switch between clusters, reconnect to them, and decide what happens to local nodes when the user quits.
 
-Nodes started by this dashboard stay its own after a switch, so leaving asks about them as well. If nobody can be asked
-(signal, closed terminal, crash), `settle` decides.
+The dashboard stays responsible for the nodes that it started even after it switches to another cluster, so quitting
+asks about those nodes too. If the user cannot be asked (signal, closed terminal, crash), `close_after_exit` decides.
 """
 
 from __future__ import annotations
@@ -25,18 +25,21 @@ from dfs_tui.widgets.path_dialogs import ask_address
 
 
 class Clusters(Controller):
-    """`known`: the clusters named on the command line, by label. Choosing one creates its source again."""
+    """The controller for switching clusters, reconnecting and quitting.
+
+    `known` maps the label of each known cluster to a factory. Each switch calls the factory to create a new source.
+    """
 
     def prepare(self) -> None:
         self.known: dict[str, Callable[[], Source]] = {}
-        self.operator_folder = ""  # holds the certificate for nodes on other machines; empty: the default folder
-        self.nodes_afterwards = ""  # "leave" or "stop": what happens to nodes started here; empty: ask
-        self.leaving = ""  # shown in the message line while the dashboard ends
-        self.left: list[Source] = []  # sources of clusters left earlier, with nodes that were started here
-        self.places: dict[str, str] = {}  # where the known clusters are, if their label does not say it
-        self._told: dict[str, NodeStatus | str] = {}  # by label
+        self.operator_folder = ""  # directory of the certificate for remote nodes; empty for the default
+        self.nodes_afterwards = ""  # "leave" or "stop" the nodes that were started here; empty to ask the user
+        self.leaving = ""  # shown in the message line while the dashboard quits
+        self.left: list[Source] = []  # sources of earlier clusters that have nodes started by this dashboard
+        self.places: dict[str, str] = {}  # location of each known cluster by label; defaults to the label
+        self._statuses: dict[str, NodeStatus | str] = {}  # latest status or error message, by label
         self._shown = ""
-        self._settled = False
+        self._closed = False
 
     @property
     def shown(self) -> str:
@@ -45,16 +48,17 @@ class Clusters(Controller):
 
     @property
     def place(self) -> str:
-        """Where the cluster on screen is."""
+        """The location (address or path) of the cluster on screen."""
         return self.places.get(self.shown, self.shown)
 
     async def reach(self, name: str) -> bool:
-        """Show the cluster with this label, or the only one whose label contains `name`. Says so if there is none."""
+        """Switch to the cluster labelled `name`, or to the only one whose label contains `name`.
+
+        Shows a warning and returns False if there is no unique match or the current cluster cannot be left now.
+        """
         found = [label for label in self.known if label == name] or [label for label in self.known if name in label]
         if len(found) != 1:
-            which = (
-                f"Which one: {', '.join(found)}?" if found else "w lists those that were named, :attach finds others."
-            )
+            which = f"Which one: {', '.join(found)}?" if found else "w lists the known clusters, :attach adds others."
             self.say(f"There is no cluster {name} here. {which}", Level.WARNING)
             return False
         if found[0] != self.shown:
@@ -63,41 +67,45 @@ class Clusters(Controller):
             await self.switch(found[0])
         return True
 
-    # -- the list of all
+    # -- the list of clusters
 
     def listed(self) -> list[KnownCluster]:
-        """All known clusters, with what they said last."""
-        told = {**self._told, self.shown: self.bridge.view.said}
-        return [KnownCluster(label, told.get(label), shown=label == self.shown) for label in self.known]
+        """Return all known clusters, each with its latest status."""
+        statuses = {**self._statuses, self.shown: self.bridge.view.said}
+        return [KnownCluster(label, statuses.get(label), shown=label == self.shown) for label in self.known]
 
     def look(self, *, on_screen: bool) -> None:
-        """Ask all other clusters how they are, as long as their list is on screen."""
+        """Start polling the status of the other clusters if the Clusters view is `on_screen`; otherwise stop
+        polling.
+        """
         self.app.workers.cancel_group(self.app, "looks")
         if not on_screen:
             return
         for label in self.known:
             if label != self.shown:
-                place = self.places.get(label, label)
-                asking = ask_regularly(place, self.operator_folder, self.bridge.clock, partial(self._hear, label))
-                self.run(asking, "look", "looks")
+                location = self.places.get(label, label)
+                polling = ask_regularly(
+                    location, self.operator_folder, self.bridge.clock, partial(self._set_status, label)
+                )
+                self.run(polling, "look", "looks")
 
-    def _hear(self, label: str, status: NodeStatus | str) -> None:
-        self._told[label] = status
+    def _set_status(self, label: str, status: NodeStatus | str) -> None:
+        self._statuses[label] = status
         self.app.draw_soon()
 
     @property
     def following(self) -> str:
-        """The label after the one on screen."""
+        """The label of the cluster that follows the current one in the list, wrapping around at the end."""
         labels = list(self.known)
         return labels[(labels.index(self.shown) + 1) % len(labels)] if self.shown in self.known else ""
 
     def open(self, label: str) -> None:
-        """Show this cluster in all views."""
-        if self._after_cluster(label):
+        """Switch to the cluster `label` and show the home view."""
+        if self._start_switch(label):
             self.app.enter("cluster")
 
-    def _after_cluster(self, label: str) -> bool:
-        """Show this cluster soon. False: the one on screen cannot be left now."""
+    def _start_switch(self, label: str) -> bool:
+        """Start switching to the cluster `label` in the background. Returns False if the current one cannot be left."""
         if label != self.shown:
             if self._must_stay():
                 return False
@@ -105,7 +113,7 @@ class Clusters(Controller):
         return True
 
     def _must_stay(self) -> bool:
-        """Can this cluster not be left now? Says why."""
+        """Return True, and show the reason, if running transfers or key changes prevent leaving the current cluster."""
         if self.bridge.own.carrying:
             self.say("Transfers to this cluster are still running: wait, or cancel them first.", Level.WARNING)
         elif self.bridge.steps.changing:
@@ -114,31 +122,31 @@ class Clusters(Controller):
             return False
         return True
 
-    async def attach(self, place: str, *, instead_of: str = "") -> None:
-        """Show the cluster at this address once a node answers there. Until then the current one stays.
+    async def attach(self, location: str, *, instead_of: str = "") -> None:
+        """Add the cluster at `location` and switch to it if a node responds there. Otherwise show an error.
 
-        `instead_of`: the label of the cluster that this address replaces.
+        `instead_of` is the label of a known cluster that the new one replaces in the list.
         """
-        if place in self.known:
-            self._after_cluster(place)
+        if location in self.known:
+            self._start_switch(location)
             return
         if self._must_stay():
             return
-        self.say(f"Reaching {place} ...")
+        self.say(f"Connecting to {location} ...")
         try:
-            await reach(place, self.operator_folder)
+            await reach(location, self.operator_folder)
         except SourceError as error:
             self.say(f"Not attached: {error}", Level.ERROR)
             return
-        self.known[place] = partial(source_at, self.bridge.clock, place, self.operator_folder)
+        self.known[location] = partial(source_at, self.bridge.clock, location, self.operator_folder)
         if instead_of:
             self.known.pop(instead_of, None)
-            await self.switch(place)
+            await self.switch(location)
         else:
-            self._after_cluster(place)
+            self._start_switch(location)
 
     async def switch(self, label: str) -> None:
-        """Show another cluster. Nodes that were started here continue; quitting asks about them."""
+        """Switch to the cluster `label`. Nodes that this dashboard started keep running; quitting asks about them."""
         await self.app.chaos.end()
         if self.bridge.source.started_here:
             self.left.append(self.bridge.source)
@@ -153,13 +161,15 @@ class Clusters(Controller):
         if self.app.view_name == "clusters":
             self.look(on_screen=True)
         self.app.watch_source()
-        self.say(f"This is {label}.{back}")
+        self.say(f"Switched to {label}.{back}")
         await before.close(stop_nodes=False)
 
-    # -- while a cluster that was attached does not answer
+    # -- while an attached cluster is unreachable
 
     def keys_over(self, below: str) -> str:
-        """The name of the key table to use: while reconnecting, some keys replace those of the view."""
+        """Return the key binding context for the view `below`, with the reconnect bindings on top while
+        disconnected.
+        """
         view = self.bridge.view
         if view.connection is Connection.FAILED and not view.opened:
             return over(UNCONNECTED, below)
@@ -176,7 +186,7 @@ class Clusters(Controller):
             self.run(self.switch(self.shown), "switch", "switch", exclusive=True)
 
     def do_stop_trying(self) -> None:
-        if self.app.lists.back_out():  # escape removes a filter or marks first
+        if self.app.lists.back_out():  # escape first clears a filter or marks
             return
         self.bridge.source.refresh(dial=False)
         self.say("Stopped trying: r tries again, e edits the address.")
@@ -184,37 +194,37 @@ class Clusters(Controller):
     def do_edit_place(self) -> None:
         link = self.bridge.view.next_try()
         why = link.reason if link is not None else self.bridge.view.failure
-        place = self.bridge.view.attached or self.shown
-        dialog = ask_address(place, why, local_fs.list_folder, self.glyphs)
-        self.ask(dialog, self._after_place)
+        location = self.bridge.view.attached or self.shown
+        dialog = ask_address(location, why, local_fs.list_folder, self.glyphs)
+        self.ask(dialog, self._use_location)
 
-    def _after_place(self, place: str) -> None:
-        if place in (self.bridge.view.attached, self.shown):
+    def _use_location(self, location: str) -> None:
+        if location in (self.bridge.view.attached, self.shown):
             self.do_try_now()
             return
-        self.run(self.attach(place, instead_of=self.shown), "attach", "switch", exclusive=True)
+        self.run(self.attach(location, instead_of=self.shown), "attach", "switch", exclusive=True)
 
-    # -- leaving
+    # -- quitting
 
     def do_quit(self) -> None:
         if self.leaving:
-            self.app.exit()  # the second time, leave without waiting
+            self.app.exit()  # on the second request, quit without waiting
             return
         if isinstance(self.app.screen, ConfirmDialog):
             return
-        moving = self.bridge.own.carrying
+        running_transfers = self.bridge.own.carrying
         nodes = self._nodes_to_stop()
-        text: list[str] = []  # each with a blank line before it
+        text: list[str] = []  # paragraphs, each preceded by a blank line
         if unstored := self.app.transfers.unstored:
             whose = fmt.named([path.name for path in unstored])
-            kept = "They are kept until this machine restarts, and you are told where."
+            kept = "They are kept until this machine restarts; the path is printed on exit."
             text += ["", f"Your changes to {whose} are not stored. {kept}"]
-        if moving:
-            again = "" if self.place == DEMO else " A store that is repeated sends only what is missing."
-            text += ["", f"{fmt.plural(moving, 'transfer')} will be cancelled.{again}"]
+        if running_transfers:
+            again = "" if self.place == DEMO else " Repeating an upload sends only what is missing."
+            text += ["", f"{fmt.plural(running_transfers, 'transfer')} will be cancelled.{again}"]
         if self.bridge.steps.changing:
             half = "it may stay half done, and z cannot undo it later: only the history of each key can."
-            text += ["", f"A change of keys still runs. If you quit now, {half}"]
+            text += ["", f"Keys are still being changed. If you quit now, {half}"]
         stop = partial(self._leave, stop_nodes=True)
         answers: list[Answer] = [("q", "Quit", stop if nodes and self.nodes_afterwards == "stop" else self._leave)]
         if nodes and not self.nodes_afterwards:
@@ -223,7 +233,7 @@ class Clusters(Controller):
                 verb = "is being" if len(nodes) == 1 else "are being"
             text += ["", f"{', '.join(nodes)} {verb} started by this dashboard."]
             answers = [("k", "Keep running", self._leave), ("s", "Stop them", stop)]
-        if moving:
+        if running_transfers:
             answers.append(("f", "Finish, then quit", self._finish_first))
         if text:
             self.confirm("Quit?", text[1:], *answers)
@@ -231,35 +241,37 @@ class Clusters(Controller):
             answers[0][2]()
 
     def _nodes_to_stop(self) -> list[str]:
-        """Names of the nodes that this dashboard has started, in this cluster and in earlier ones."""
+        """Return the names of the running nodes that this dashboard started, in the current cluster and earlier
+        ones.
+        """
         here = self.bridge.source
         before = [name for source in self.left if source is not here for name in source.started_here]
         return [*here.started_here, *(f"{name} of another cluster" for name in before)]
 
     def _finish_first(self) -> None:
-        self.leaving = "Leaving when the transfers are done; q leaves at once and cancels them ..."
+        self.leaving = "Quitting when the transfers are done; q quits now and cancels them ..."
         self.app.draw()
         self.run(self._finish(), "finish", "leave")
 
     async def _finish(self) -> None:
-        """Wait for the transfers, then leave as if there had been none."""
+        """Wait for the transfers to finish, then run the quit action again."""
         await self.bridge.own.finished()
         self.leaving = ""
         self.do_quit()
 
     def _leave(self, *, stop_nodes: bool = False) -> None:
-        self.leaving = "Stopping the nodes ..." if stop_nodes else "Leaving ..."
+        self.leaving = "Stopping the nodes ..." if stop_nodes else "Quitting ..."
         if not stop_nodes and self.bridge.view.connection is Connection.OPENING and self._nodes_to_stop():
-            self.leaving = "Leaving when the nodes have started; q leaves at once and stops them ..."
+            self.leaving = "Quitting when the nodes have started; q quits now and stops them ..."
         self.app.draw()
         self.run(self._close(stop_nodes=stop_nodes), "leave", "leave")
 
     async def _close(self, *, stop_nodes: bool) -> None:
-        await self._let_go(stop_nodes=stop_nodes)
-        self._settled = True
+        await self._close_sources(stop_nodes=stop_nodes)
+        self._closed = True
         self.app.exit()
 
-    async def _let_go(self, *, stop_nodes: bool) -> None:
+    async def _close_sources(self, *, stop_nodes: bool) -> None:
         """Close the sources of all clusters."""
         await self.app.chaos.end(restore=not stop_nodes)
         self.app.workers.cancel_group(self.app, "transfers")
@@ -267,15 +279,15 @@ class Clusters(Controller):
             self.app.workers.cancel_group(self.app, "nodes")  # do not wait for a node that is still being created
         await self.bridge.close(stop_nodes=stop_nodes)
         for source in self.left:
-            with contextlib.suppress(SourceError):  # nobody can read the reason any more
+            with contextlib.suppress(SourceError):  # the screen is closing, so the error cannot be shown
                 await source.close(stop_nodes=stop_nodes)
 
     async def settle(self, *, seen: bool) -> None:
-        """Decide about the nodes after the app has ended without asking.
+        """Close all sources if the app exited without the quit dialog, for example after a signal or a crash.
 
-        `seen`: the user can read a message about running nodes. Otherwise nodes started here are stopped, unless the
-        command line says that they continue.
+        `seen` is true if the user can still read a message about running nodes. If not, the nodes that this dashboard
+        started are stopped. --detached and --owned override this.
         """
-        if not self._settled:
+        if not self._closed:
             stop = self.nodes_afterwards == "stop" or not (self.nodes_afterwards or seen)
-            await self._let_go(stop_nodes=stop)
+            await self._close_sources(stop_nodes=stop)

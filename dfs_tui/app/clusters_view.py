@@ -1,4 +1,4 @@
-"""w Clusters: all that this user knows."""
+"""The Clusters view (shortcut w), which lists all of the user's clusters with their health and used space."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ _BAR = 8
 
 
 def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
-    """One row. If no node answers, the reason is in place of the figures."""
+    """Return the table row for a cluster. If no node responds, the error message replaces the statistics."""
     name: Cell = ((fmt.printable(cluster.label), "strong"), ("  shown" if cluster.shown else "", "dim"))
     status = cluster.status
     if status is None:
-        return {"name": name, "health": cell(f"{glyphs.starting} asking", "dim")}
+        return {"name": name, "health": cell(f"{glyphs.starting} checking", "dim")}
     if isinstance(status, str):
-        said = cell(fmt.printable(status), "dim")
-        return {"name": name, "health": cell(f"{glyphs.stopped} no answer", "warn"), ">nodes": said}
+        error = cell(fmt.printable(status), "dim")
+        return {"name": name, "health": cell(f"{glyphs.stopped} no answer", "warn"), ">nodes": error}
     tone: Tone = HEALTH_TONES.get(status.health, "warn")
     members = [peer for peer in status.peers if peer.member_state != "removed"]
     up = sum(peer.liveness in ("self", "up") for peer in members)
@@ -52,7 +52,7 @@ def cluster_cells(cluster: KnownCluster, glyphs: Glyphs) -> Row:
 
 
 class ClustersPane(Pane):
-    """They are asked only while this is on screen."""
+    """The pane that lists all known clusters. The other clusters are polled only while it is visible."""
 
     view = "clusters"
     reported = False
@@ -60,9 +60,9 @@ class ClustersPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("clusters", CLUSTER_COLUMNS, sorts="rows", noun="cluster"))
 
-    def show(self, picture: ViewModel) -> None:
-        rows = {each.label: each for each in picture.clusters}
-        well = sum(isinstance(each.status, NodeStatus) and each.status.health == "HEALTHY" for each in rows.values())
-        said = f"{well} of {len(rows)} healthy {picture.glyphs.dot} enter opens one, :attach PLACE adds one"
-        self.table.set_title("Clusters", said)
-        self.table.set_rows(list(rows), lambda row: cluster_cells(rows[row], picture.glyphs))
+    def show(self, view_model: ViewModel) -> None:
+        rows = {each.label: each for each in view_model.clusters}
+        healthy = sum(isinstance(each.status, NodeStatus) and each.status.health == "HEALTHY" for each in rows.values())
+        subtitle = f"{healthy} of {len(rows)} healthy {view_model.glyphs.dot} enter opens one, :attach PLACE adds one"
+        self.table.set_title("Clusters", subtitle)
+        self.table.set_rows(list(rows), lambda row: cluster_cells(rows[row], view_model.glyphs))

@@ -1,8 +1,9 @@
-"""The dashboard's command line: the commands, parsing and completion.
+"""The dashboard's command line: the table of commands, parsing and completion.
 
-Every command does the same as a key and asks the same questions. Words are split as in a shell; an unclosed quote is an
-ordinary letter. A view can be given with a cluster and a filter: `keys /photos @nas` shows the keys of the cluster
-`nas` that match `photos`, `transfers failed /raw` the failed transfers that match `raw`.
+Every command behaves like the corresponding key binding and asks for the same confirmations. Words are split as in a
+shell, except that an unclosed quote is an ordinary character. A command that opens a view accepts a cluster and a
+filter: `keys /photos @nas` shows the keys of the cluster `nas` that match `photos`, and `transfers failed /raw` shows
+the failed transfers that match `raw`.
 """
 
 from __future__ import annotations
@@ -26,14 +27,14 @@ from dfs_tui.transfers.drop_handler import DROPS
 from dfs_tui.transfers.state import NAMES
 from dfs_tui.widgets.path_completion import COMPLETIONS_MAX, CommandCompletion, split
 
-Actions = Literal["action", "worker", "link"]  # several words, each completed for itself
+Actions = Literal["action", "worker", "link"]  # kinds with several words, each completed separately
 Kind = (
     Literal["", "key", "node", "path", "words", "theme", "sort", "cluster", "place", "tab", "drop", "limit"] | Actions
 )
 
 
 class Verb(msgspec.Struct, frozen=True):
-    """One command. `takes`: its arguments; `least`: how many it needs."""
+    """The definition of a command. `takes` is the kind of its arguments, and `min_args` how many it requires."""
 
     name: str
     usage: str
@@ -42,57 +43,57 @@ class Verb(msgspec.Struct, frozen=True):
     least: int = 0
 
 
-VERBS: tuple[Verb, ...] = (  # descriptions have at most 40 letters, to fit a screen of 80 cells
+VERBS: tuple[Verb, ...] = (  # descriptions have at most 40 characters, to fit 80 columns
     Verb("store", "store [PATH ...] [--exclude '*.tmp'] [as DIR/]", "store files or folders", "path"),
-    Verb("retrieve", "retrieve [KEY] [to PLACE] [--if-exists skip]", "a key, or all of photos/*", "key"),
-    Verb("open", "open", "open what was retrieved last"),
+    Verb("retrieve", "retrieve [KEY] [to PATH] [--if-exists skip]", "download a key, or all of photos/*", "key"),
+    Verb("open", "open", "open the last retrieved file"),
     Verb("rm", "rm [KEY]", "delete a key, or all of photos/*", "key"),
     Verb("mv", "mv [KEY] to KEY", "rename or move a key or a folder", "key", 2),
-    Verb("cp", "cp [KEY] to KEY", "the same content under another name too", "key", 2),
-    Verb("copies", "copies KEY N", "how many copies a folder or file has", "key", 2),
-    Verb("drop", "drop [ask|instant]", "store a small file that is dropped at once", "drop"),
-    Verb("history", "history [KEY]", "versions of a key", "key"),
-    Verb("keys", "keys [/FILTER] [@CLUSTER]", "the keys, filtered", "words"),
-    Verb("logs", "logs [/FILTER] [@CLUSTER]", "the log: words, a node's name, !without", "words"),
+    Verb("cp", "cp [KEY] to KEY", "copy a key or a folder to another name", "key", 2),
+    Verb("copies", "copies KEY N", "set the copies of a folder or file", "key", 2),
+    Verb("drop", "drop [ask|instant]", "ask before storing a dropped file or not", "drop"),
+    Verb("history", "history [KEY]", "list the versions of a key", "key"),
+    Verb("keys", "keys [/FILTER] [@CLUSTER]", "list the keys, optionally filtered", "words"),
+    Verb("logs", "logs [/FILTER] [@CLUSTER]", "show the log; filter: word, node, !word", "words"),
     Verb("up", "up [N]", "run N nodes on this machine", "words"),
     Verb("node", "node ACTION [NODE ...]", "add, start, stop, kill, drain, rm, ...", "action", 1),
-    Verb("at", "at MOMENT", "the keys as they were 2d ago, or a date", "words", 1),
-    Verb("trash", "trash", "what was deleted in the last 30 days"),
-    Verb("sort", "sort COLUMN", "order the keys", "sort", 1),
-    Verb("theme", "theme NAME", "other colours", "theme", 1),
-    Verb("cluster", "cluster [LABEL]", "the cluster view, or another cluster", "cluster"),
+    Verb("at", "at TIME", "show the keys as of 2d ago, or a date", "words", 1),
+    Verb("trash", "trash", "show keys deleted in the last 30 days"),
+    Verb("sort", "sort COLUMN", "sort the keys", "sort", 1),
+    Verb("theme", "theme NAME", "change the colour theme", "theme", 1),
+    Verb("cluster", "cluster [LABEL]", "show the overview, or switch clusters", "cluster"),
     Verb("chaos", "chaos [30s] [SEED]", "kill nodes as a test; 'stop' ends it", "words"),
-    Verb("attach", "attach PLACE", "HOST:PORT, a folder, a recording, demo", "place", 1),
-    Verb("nodes", "nodes [/FILTER]", "the nodes, filtered"),
-    Verb("peers", "peers [ACTION FROM TO]", "links; ban, allow, disconnect two nodes", "link"),
+    Verb("attach", "attach PLACE", "open HOST:PORT, a path or the demo", "place", 1),
+    Verb("nodes", "nodes [/FILTER]", "list the nodes, optionally filtered"),
+    Verb("peers", "peers [ACTION FROM TO]", "connections: ban, allow, disconnect", "link"),
     Verb("transfers", "transfers [TAB] [/FILTER]", "transfers: active, queued, done, failed", "tab"),
-    Verb("repair", "repair [rate 80M]", "repair, and its limit (0: none)", "limit"),
-    Verb("workers", "workers [ACTION WORKER [NODE]]", "pause, resume or pace background work", "worker"),
-    Verb("scrub", "scrub [NODE]", "read all chunks again now", "node"),
-    Verb("recovery", "recovery", "the recovery sheet, and its confirmation"),
-    Verb("collect", "collect", "free chunks without references now"),
-    Verb("free", "free", "make room: see what can be deleted"),
-    Verb("verify", "verify [KEY]", "read every copy of a key again", "key"),
-    Verb("demo", "demo", "five nodes in a temporary folder"),
-    Verb("timeline", "timeline [/FILTER]", "what happened since a node went away"),
-    Verb("activity", "activity [/FILTER]", "what was done here"),
-    Verb("folders", "folders [/FILTER]", "folders that are kept the same"),
-    Verb("gateways", "gateways [/FILTER]", "gateways for S3, and access keys"),
-    Verb("clusters", "clusters [/FILTER]", "all clusters; enter opens one"),
+    Verb("repair", "repair [rate 80M]", "show repair, or limit its rate (0: none)", "limit"),
+    Verb("workers", "workers [ACTION WORKER [NODE]]", "pause, resume or throttle workers", "worker"),
+    Verb("scrub", "scrub [NODE]", "check all chunks for damage now", "node"),
+    Verb("recovery", "recovery", "show and confirm the recovery sheet"),
+    Verb("collect", "collect", "run garbage collection now"),
+    Verb("free", "free", "free up space: see what can be deleted"),
+    Verb("verify", "verify [KEY]", "check every copy of a key for damage", "key"),
+    Verb("demo", "demo", "open a temporary cluster of five nodes"),
+    Verb("timeline", "timeline [/FILTER]", "show events since a node went offline"),
+    Verb("activity", "activity [/FILTER]", "list your actions in this dashboard"),
+    Verb("folders", "folders [/FILTER]", "list the synced folders"),
+    Verb("gateways", "gateways [/FILTER]", "list S3 gateways and access keys"),
+    Verb("clusters", "clusters [/FILTER]", "list all clusters; enter opens one"),
     Verb("freeze", "freeze", "freeze the screen, or resume"),
     Verb("copy", "copy", "copy the selected row, or a part of it"),
-    Verb("undo", "undo", "take back the last deletion, move or copy"),
-    Verb("redo", "redo", "do again what was undone"),
-    Verb("guide", "guide", "the first steps again"),
-    Verb("help", "help", "all keys"),
-    Verb("quit", "quit", "leave"),
+    Verb("undo", "undo", "undo the last deletion, move or copy"),
+    Verb("redo", "redo", "redo what was undone"),
+    Verb("guide", "guide", "restart the first-minute guide"),
+    Verb("help", "help", "list all key bindings"),
+    Verb("quit", "quit", "quit the dashboard"),
 )
-BY_NAME: Mapping[str, Verb] = {verb.name: verb for verb in VERBS}
+BY_NAME: Mapping[str, Verb] = {spec.name: spec for spec in VERBS}
 SHORT: Mapping[str, str] = {
     "q": "quit", "put": "store", "get": "retrieve", "delete": "rm", "remove": "rm", "home": "cluster", "log": "logs",
     "filter": "keys", "connect": "attach", "cop": "copy",
 }  # fmt: skip
-# Actions on a node, with their names in the key table.
+# The subcommands of `node`, with the ids of their actions in the keymap.
 NODE_ACTIONS: Mapping[str, str] = {
     "add": "add",
     "start": "start",
@@ -107,7 +108,7 @@ NODE_ACTIONS: Mapping[str, str] = {
 }
 IF_EXISTS = "--if-exists"
 EXCLUDE, EXCLUDE_CACHES = "--exclude", "--exclude-caches"
-FILE_EXISTS_CHOICES: Mapping[str, IfExists] = {  # as in the command line, without the one that is the default
+FILE_EXISTS_CHOICES: Mapping[str, IfExists] = {  # the values of --if-exists in dfs-core, except for its default
     "number": IfExists.NUMBER,
     "skip": IfExists.SKIP,
     "replace": IfExists.REPLACE,
@@ -119,7 +120,7 @@ LINK_ACTIONS = ("disconnect", "ban", "allow")
 
 
 class InvalidCommand(Exception):
-    """The line is not a command; the text says what was expected."""
+    """The line is not a valid command. The message explains what was expected."""
 
 
 class Command(msgspec.Struct, frozen=True):
@@ -128,7 +129,7 @@ class Command(msgspec.Struct, frozen=True):
     verb: Verb
     words: tuple[str, ...]
     rest: str  # the arguments as they were typed
-    cluster: str = ""  # label of the cluster; empty: the one on screen
+    cluster: str = ""  # label of the cluster; empty for the cluster on screen
     filter: str = ""  # filter of the view
 
     @property
@@ -138,7 +139,7 @@ class Command(msgspec.Struct, frozen=True):
         return " ".join(part for part in parts if part)
 
     def without_exclusions(self) -> tuple[Command, Excluded]:
-        """The command without `--exclude PATTERN` and `--exclude-caches`, and what they say."""
+        """Return the command without its `--exclude PATTERN` and `--exclude-caches` options, and the exclude rules."""
         words, patterns = list(self.words), []
         while EXCLUDE in words:
             at = words.index(EXCLUDE)
@@ -148,13 +149,16 @@ class Command(msgspec.Struct, frozen=True):
         return replace(self, words=left), Excluded(tuple(patterns), caches=len(left) < len(words))
 
     def parted(self, by: str) -> tuple[tuple[str, ...], str]:
-        """The words before `by`, and the one after it, as in `a.txt b.txt as photos/`; empty if `by` is missing."""
+        """Split the arguments at the keyword `by`, such as "as" in `a.txt b.txt as photos/`.
+
+        Returns the words before it and the word after it, or all words and "" if `by` is not the second to last word.
+        """
         if len(self.words) > 1 and self.words[-2] == by:
             return self.words[:-2], self.words[-1]
         return self.words, ""
 
     def without_if_exists(self) -> tuple[Command, IfExists]:
-        """The command without `--if-exists CHOICE`, and the choice. By default, the new file gets a number."""
+        """Return the command without its `--if-exists CHOICE` option, and the choice (IfExists.NUMBER by default)."""
         if IF_EXISTS not in self.words:
             return self, IfExists.NUMBER
         at = self.words.index(IF_EXISTS)
@@ -162,7 +166,7 @@ class Command(msgspec.Struct, frozen=True):
 
 
 class CompletionSources(msgspec.Struct, frozen=True):
-    """The values that completions come from."""
+    """The candidate values for completing each kind of command argument."""
 
     keys: Collection[str] = ()
     nodes: Sequence[str] = ()
@@ -174,51 +178,51 @@ class CompletionSources(msgspec.Struct, frozen=True):
 
 
 def understood(text: str) -> Command:
-    """Parse a line, with or without the colon. InvalidCommand: it is not a command."""
+    """Parse a command line, with or without the leading colon. Raises InvalidCommand if it is not valid."""
     line = text.strip().removeprefix(":").strip()
     name, _, rest = line.partition(" ")
     name, rest = name.casefold(), rest.strip()
-    verb = BY_NAME.get(SHORT.get(name, name))
-    if verb is None:
+    spec = BY_NAME.get(SHORT.get(name, name))
+    if spec is None:
         near = [each for each in BY_NAME if name and each.startswith(name)]
         if len(near) != 1:
-            action_for = f"; did you mean {' or '.join(near[:3])}?" if near else "; tab lists all commands"
+            hint = f"; did you mean {' or '.join(near[:3])}?" if near else "; tab lists all commands"
             raise InvalidCommand(
-                f"There is no command '{name}'{action_for}" if name else "Type a command; tab lists them all."
+                f"There is no command '{name}'{hint}" if name else "Type a command; tab lists them all."
             )
-        verb = BY_NAME[near[0]]
-    rest, cluster = _without_cluster(rest) if verb.name in VIEW_NAMES else (rest, "")
-    rest, filtered = _without_filter(verb, rest) if verb.name in VIEW_NAMES else (rest, "")
+        spec = BY_NAME[near[0]]
+    rest, cluster = _without_cluster(rest) if spec.name in VIEW_NAMES else (rest, "")
+    rest, filtered = _without_filter(spec, rest) if spec.name in VIEW_NAMES else (rest, "")
     words = split(rest)
-    if len(words) < verb.least:
-        raise InvalidCommand(f"{verb.name} needs more: {verb.usage}")
-    if words and words[-1] in _NEEDS_MORE.get(verb.name, ()):
-        raise InvalidCommand(f"What follows '{words[-1]}'? {verb.usage}")
-    if verb.name == "retrieve" and IF_EXISTS in words:
+    if len(words) < spec.least:
+        raise InvalidCommand(f"{spec.name} needs more arguments: {spec.usage}")
+    if words and words[-1] in _NEEDS_MORE.get(spec.name, ()):
+        raise InvalidCommand(f"What follows '{words[-1]}'? {spec.usage}")
+    if spec.name == "retrieve" and IF_EXISTS in words:
         choice = words[words.index(IF_EXISTS) + 1 :][:1]
         if not choice or choice[0] not in FILE_EXISTS_CHOICES:
-            raise InvalidCommand(f"{IF_EXISTS} is one of number, skip, replace.")
-    elif verb.name == "node":
+            raise InvalidCommand(f"{IF_EXISTS} must be one of number, skip, replace.")
+    elif spec.name == "node":
         if words[0] not in NODE_ACTIONS:
             raise InvalidCommand(f"The actions on a node are {', '.join(NODE_ACTIONS)}; not '{words[0]}'.")
-        if words[0] == "add" and isinstance(said := read_words(words[1:]), str):
-            raise InvalidCommand(said)
-    elif verb.name in ("mv", "cp"):
+        if words[0] == "add" and isinstance(parsed := read_words(words[1:]), str):
+            raise InvalidCommand(parsed)
+    elif spec.name in ("mv", "cp"):
         if "to" not in words:
-            raise InvalidCommand(f"Write 'to' before the new name: {verb.usage}")
+            raise InvalidCommand(f"Write 'to' before the new name: {spec.usage}")
         new = len(words) - words[::-1].index("to")
         words = (*words[:new], " ".join(words[new:]))
-    elif verb.name == "copies" and words[-1] != AS_ABOVE and not re.fullmatch("[1-9][0-9]?", words[-1]):
-        raise InvalidCommand(f"How many copies? {verb.usage}, or {AS_ABOVE} for as many as the folder above.")
-    elif verb.name == "workers" and words:
+    elif spec.name == "copies" and words[-1] != AS_ABOVE and not re.fullmatch("[1-9][0-9]?", words[-1]):
+        raise InvalidCommand(f"How many copies? {spec.usage}, or {AS_ABOVE} to inherit the parent folder's number.")
+    elif spec.name == "workers" and words:
         request = parse_worker_request(words)
         if isinstance(request, str):
             raise InvalidCommand(request)
-    elif verb.name == "peers" and words and (words[0] not in LINK_ACTIONS or len(words) != 3):
-        raise InvalidCommand(f"The actions on a link are {', '.join(LINK_ACTIONS)}, with two nodes: 'peers ban n1 n3'.")
-    elif verb.takes == "" and words:
-        raise InvalidCommand(f"{verb.name} takes no arguments.")
-    return Command(verb, words, rest, cluster, filtered)
+    elif spec.name == "peers" and words and (words[0] not in LINK_ACTIONS or len(words) != 3):
+        raise InvalidCommand(f"Connection actions are {', '.join(LINK_ACTIONS)}, with two nodes: 'peers ban n1 n3'.")
+    elif spec.takes == "" and words:
+        raise InvalidCommand(f"{spec.name} takes no arguments.")
+    return Command(spec, words, rest, cluster, filtered)
 
 
 _NEEDS_MORE: Mapping[str, tuple[str, ...]] = {
@@ -237,79 +241,94 @@ def _without_cluster(rest: str) -> tuple[str, str]:
     return before.strip(), label
 
 
-def _without_filter(verb: Verb, rest: str) -> tuple[str, str]:
-    """The text after `/` is the view's filter. If the command takes no arguments, all of the text is."""
-    if verb.takes in ("", "words"):
+def _without_filter(spec: Verb, rest: str) -> tuple[str, str]:
+    """Split `rest` into the arguments and the view's filter, which follows a `/`.
+
+    For a command that takes no arguments or only free text, all of `rest` is the filter.
+    """
+    if spec.takes in ("", "words"):
         return "", rest.removeprefix("/").strip()
     before, slash, filtered = f" {rest}".partition(" /")
     return (before.strip(), filtered.strip()) if slash else (rest, "")
 
 
-def offers(text: str, known: CompletionSources) -> list[CommandCompletion]:
-    """Completions of the line, best first, at most COMPLETIONS_MAX."""
+def offers(text: str, sources: CompletionSources) -> list[CommandCompletion]:
+    """Return the completions of a partly typed command line, best first and at most COMPLETIONS_MAX."""
     line = text.lstrip().removeprefix(":").lstrip()
     name, blank, rest = line.partition(" ")
     if not blank:
-        return [CommandCompletion(verb.name, verb.text, verb.usage) for verb in VERBS if verb.name.startswith(name)]
-    verb = BY_NAME.get(SHORT.get(name, name))
-    if verb is None:
+        return [CommandCompletion(spec.name, spec.text, spec.usage) for spec in VERBS if spec.name.startswith(name)]
+    spec = BY_NAME.get(SHORT.get(name, name))
+    if spec is None:
         return []
     before, at, label = rest.rpartition("@")
-    if at and verb.name in VIEW_NAMES and (not before or before.endswith(" ")):
-        return _from([f"@{each}" for each in known.clusters], f"@{label}", f"{verb.name} {before}".rstrip())
-    if verb.name == "copies" and (found := _copies_offers(rest)):
+    if at and spec.name in VIEW_NAMES and (not before or before.endswith(" ")):
+        return _matching_completions(
+            [f"@{each}" for each in sources.clusters], f"@{label}", f"{spec.name} {before}".rstrip()
+        )
+    if spec.name == "copies" and (found := _copies_completions(rest)):
         return found
-    if verb.takes in ("action", "worker", "link"):
+    if spec.takes in ("action", "worker", "link"):
         before, _, typed = rest.rpartition(" ")
-        return _from(_next_words(verb.takes, before.split(), typed, known), typed, f"{verb.name} {before}".rstrip())
+        return _matching_completions(
+            _next_words(spec.takes, before.split(), typed, sources), typed, f"{spec.name} {before}".rstrip()
+        )
     values: Mapping[Kind, Collection[str]] = {
-        "key": known.keys,
-        "node": known.nodes,
-        "theme": known.themes,
-        "sort": known.sorts,
-        "cluster": known.clusters,
-        "place": known.places,
+        "key": sources.keys,
+        "node": sources.nodes,
+        "theme": sources.themes,
+        "sort": sources.sorts,
+        "cluster": sources.clusters,
+        "place": sources.places,
         "tab": NAMES,
         "drop": DROPS,
         "limit": ("rate 80M", "rate 0"),
     }
-    return _from(values.get(verb.takes, ()), rest, verb.name, quoted=verb.takes == "key")
+    return _matching_completions(values.get(spec.takes, ()), rest, spec.name, quoted=spec.takes == "key")
 
 
-def _copies_offers(rest: str) -> list[CommandCompletion]:
-    """Numbers of copies, with what they mean, behind the name of a folder."""
+def _copies_completions(rest: str) -> list[CommandCompletion]:
+    """Return completions for the number in `copies KEY N`, each with a description of what that number survives."""
     before, _, typed = rest.rpartition(" ")
-    said = {str(number): survival(number) for number in range(1, COPIES_OFFERED + 1)}
-    said[AS_ABOVE] = "as many as the folder above"
+    descriptions = {str(number): survival(number) for number in range(1, COPIES_OFFERED + 1)}
+    descriptions[AS_ABOVE] = "as many as the parent folder"
     return [
         CommandCompletion(f"copies {before} {word}", text)
-        for word, text in said.items()
+        for word, text in descriptions.items()
         if before and word.startswith(typed)
     ]
 
 
-def _next_words(kind: Actions, said: list[str], typed: str, known: CompletionSources) -> Collection[str]:
-    """What may follow the words of an action on nodes, workers or links. `typed`: the beginning of it."""
-    match kind, said:
+def _next_words(kind: Actions, words: list[str], typed: str, sources: CompletionSources) -> Collection[str]:
+    """Return the candidates for the next word of a `node`, `workers` or `peers` command.
+
+    `words` are the arguments so far, and `typed` is the beginning of the next one.
+    """
+    match kind, words:
         case "action", []:
             return [action for action in NODE_ACTIONS if action.startswith(typed)]
         case "action", ["add", *_]:
             return OPTIONS if typed[:1] in ("", "-") else ()
         case "action", [_, *names]:
-            return [name for name in known.nodes if name not in names]
+            return [name for name in sources.nodes if name not in names]
         case "worker", []:
             return WORKER_ACTIONS
         case "worker", [_]:
-            return [*known.workers, EVERY]
+            return [*sources.workers, EVERY]
         case "link", []:
             return LINK_ACTIONS
         case ("worker", ["pace", _, _] | ["pause" | "resume", _]) | ("link", [_] | [_, _]):
-            return known.nodes
+            return sources.nodes
     return ()
 
 
-def _from(values: Collection[str], typed: str, before: str, *, quoted: bool = False) -> list[CommandCompletion]:
-    """The values that begin with the typed text, then those that contain it."""
+def _matching_completions(
+    values: Collection[str], typed: str, before: str, *, quoted: bool = False
+) -> list[CommandCompletion]:
+    """Return completions for the `values` that start with `typed`, then for those that contain it, ignoring case.
+
+    Each completion is the line `before` followed by the value.
+    """
     wanted = typed.strip("'\"").casefold()
     first: list[str] = []
     second: list[str] = []
@@ -326,7 +345,7 @@ def _from(values: Collection[str], typed: str, before: str, *, quoted: bool = Fa
 
 
 def common(found: Sequence[CommandCompletion]) -> str:
-    """The common beginning of all completions, which tab inserts."""
+    """Return the common prefix of all completions, which the tab key inserts."""
     if not found:
         return ""
     least, most = min(offer.line for offer in found), max(offer.line for offer in found)
@@ -335,14 +354,14 @@ def common(found: Sequence[CommandCompletion]) -> str:
 
 
 def is_pattern(wanted: str) -> bool:
-    """Does the text contain a wildcard?"""
+    """Return whether the text contains a glob wildcard."""
     return any(char in wanted for char in "*?[")
 
 
 def matching_keys(wanted: str, keys: Mapping[str, object]) -> list[str]:
-    """The key with this name, else the keys that match the pattern, in order. `*` also matches slashes.
+    """Return the key named `wanted` if it exists, otherwise the sorted keys that match it as a glob pattern.
 
-    A name with a slash at the end means everything below that folder.
+    `*` also matches slashes. A name with a trailing slash matches every key in that folder.
     """
     if wanted in keys:
         return [wanted]

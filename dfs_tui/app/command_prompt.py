@@ -1,7 +1,8 @@
-"""The command line: a field with completions below. Tab completes, up and down choose, enter runs.
+"""The command line dialog: an input field above a list of completions.
 
-The palette (ctrl+p) is the same dialog: it also lists all actions of the key table and finds them by words of their
-description. After a mistake, the line stays in the field with a message below.
+Tab completes, up and down select, and enter runs the command. The palette (ctrl+p) is the same dialog, but also lists
+all actions of the keymap and searches their descriptions. An invalid command stays in the field, with the error below
+it.
 """
 
 from __future__ import annotations
@@ -32,10 +33,11 @@ Paths = Callable[[str], Awaitable[Sequence[CommandCompletion]]]
 
 
 class PromptDialog(Dialog[str]):
-    """Returns a valid line, or the id of an action as `!id`.
+    """The dialog for the command line and the palette. Its result is a valid command line, or `!id` for an action.
 
-    `line`: what the field begins with. `past`: earlier lines, newest last; up goes through them while the field is
-    empty. `paths`: completions from a disk, which may be slow. They are shown if the line has not changed meanwhile.
+    `line` is the initial text. `past` is the command history, newest last, which the up key goes through. `paths`
+    returns completions from the disk; that may be slow, so they are shown only if the line is still the same when they
+    arrive.
     """
 
     takes_text = True
@@ -60,10 +62,10 @@ class PromptDialog(Dialog[str]):
         self.heading = title
         self._offers = offers
         self._paths = paths
-        self._past = list(past)
+        self._history = list(past)
         self._palette = palette
-        self._back = 0  # how many lines back in the history
-        self._reason = ("", "")  # a line and why it is wrong; shown while the field has that line
+        self._history_depth = 0  # how many lines back in the history
+        self._rejected = ("", "")  # a rejected line and its error; shown while the field has that line
         self._shown: list[CommandCompletion] = []
         self._offered: str | None = None  # the text that the completions are for
         self._chosen = palette  # enter takes the selected row instead of the typed text
@@ -85,7 +87,7 @@ class PromptDialog(Dialog[str]):
         self._show(self._field.value, self._offers(self._field.value))
 
     async def on_key(self, event: events.Key) -> None:
-        """Keys pressed before the field has the focus are typed into it as well."""
+        """Forward keys to the input field if they are pressed before it has the focus."""
         if self.focused is not None:
             return
         if event.is_printable and event.character is not None:
@@ -100,13 +102,15 @@ class PromptDialog(Dialog[str]):
         if event.value == self._offered:
             return
         self._chosen = self._palette
-        self._say(self._reason[1] if event.value == self._reason[0] else "")
+        self._show_error(self._rejected[1] if event.value == self._rejected[0] else "")
         self._show(event.value, self._offers(event.value))
         if self._paths is not None:
-            look: Callable[[], Awaitable[None]] = partial(self._look, self._paths, event.value)
-            self.run_worker(look, group="look", exclusive=True, exit_on_error=False)
+            complete_paths: Callable[[], Awaitable[None]] = partial(
+                self._add_path_completions, self._paths, event.value
+            )
+            self.run_worker(complete_paths, group="look", exclusive=True, exit_on_error=False)
 
-    async def _look(self, paths: Paths, text: str) -> None:
+    async def _add_path_completions(self, paths: Paths, text: str) -> None:
         found = await paths(text)
         if found and self._field.value == text:
             self._show(text, [*self._offers(text), *found])
@@ -115,13 +119,13 @@ class PromptDialog(Dialog[str]):
         self._offered = text
         self._shown = list(offers)
         rows = [str(number) for number in range(len(self._shown))]
-        self._table.set_rows(rows, self._cells, empty=self._nothing(text))
+        self._table.set_rows(rows, self._cells, empty=self._empty_text(text))
         self._table.action_edge(0)
 
-    def _nothing(self, text: str) -> list[Cell]:
+    def _empty_text(self, text: str) -> list[Cell]:
         if self._palette or not text.strip():
             return [cell("No action matches.", "dim")]
-        return [cell("enter runs the line as it is", "dim")]
+        return [cell("enter runs the line as typed", "dim")]
 
     def _cells(self, row: str) -> Row:
         offer = self._shown[int(row)]
@@ -130,7 +134,7 @@ class PromptDialog(Dialog[str]):
         return {"line": cell(fmt.printable(shown), "accent"), "text": cell(offer.text, "dim")}
 
     def action_complete(self) -> None:
-        """Insert what all completions have in common; if nothing is typed, the selected one."""
+        """Insert the common prefix of all completions, or the selected completion if that prefix adds nothing."""
         plain = [offer for offer in self._shown if not offer.line.startswith("!")]
         fill = common(plain)
         if len(plain) == 1:
@@ -139,38 +143,40 @@ class PromptDialog(Dialog[str]):
             offer = self._shown[int(self._table.cursor_id)]
             fill = "" if offer.line.startswith("!") else f"{offer.line} "
         if fill and fill != self._field.value and len(fill) >= len(self._field.value.rstrip()):
-            self._put(fill)
+            self._set_line(fill)
 
     def action_choose(self, step: int) -> None:
-        """Select the next or previous completion. Up from the first one goes through the history."""
+        """Select the next or previous completion. Moving up from the first one goes back through the command
+        history.
+        """
         if step < 0 and not self._palette and (not self._chosen or self._table.cursor_id in ("", "0")):
             self._recall(1)
-        elif step > 0 and self._back:
+        elif step > 0 and self._history_depth:
             self._recall(-1)
         elif self._shown:
             self._table.action_move(step if self._chosen else 0)
             self._chosen = True
 
     def _recall(self, step: int) -> None:
-        self._back = min(max(self._back + step, 0), len(self._past))
-        self._put(self._past[-self._back] if self._back else "")
+        self._history_depth = min(max(self._history_depth + step, 0), len(self._history))
+        self._set_line(self._history[-self._history_depth] if self._history_depth else "")
 
-    def _put(self, text: str) -> None:
+    def _set_line(self, text: str) -> None:
         self._field.value = text
         self._field.cursor_position = len(text)
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
         if self._chosen and self._table.cursor_id:
-            self._take(self._shown[int(self._table.cursor_id)].line)
+            self._submit(self._shown[int(self._table.cursor_id)].line)
             return
-        self._take(self._field.value)
+        self._submit(self._field.value)
 
     def on_row_chosen(self, message: RowChosen) -> None:
         message.stop()
-        self._take(self._shown[int(message.row)].line)
+        self._submit(self._shown[int(message.row)].line)
 
-    def _take(self, line: str) -> None:
+    def _submit(self, line: str) -> None:
         if line.startswith("!"):
             self.dismiss(line.partition(" ")[0])
             return
@@ -178,11 +184,11 @@ class PromptDialog(Dialog[str]):
             understood(line)
         except InvalidCommand as error:
             if line.strip() != self._field.value.strip():
-                self._reason = (f"{line} ", str(error))
-                self._put(f"{line} ")  # a command from the list that needs arguments
-            self._say(str(error))
+                self._rejected = (f"{line} ", str(error))
+                self._set_line(f"{line} ")  # a command from the list that needs arguments
+            self._show_error(str(error))
         else:
             self.dismiss(line)
 
-    def _say(self, text: str) -> None:
+    def _show_error(self, text: str) -> None:
         self._below.set_lines([cell(fmt.printable(text), "warn")] if text else [()])

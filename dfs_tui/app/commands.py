@@ -1,6 +1,6 @@
-"""The command line, the palette, and repeating an entry of Activity.
+"""The controller for the command line, the palette, and repeating an entry of the Activity view.
 
-A command does the same as its key, and asks the same questions.
+A command behaves like the corresponding key binding and asks for the same confirmations.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from dfs_tui.widgets.text_dialog import TextDialog
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-_ACTIONS = {"rm": "remove"}  # commands that are an action of the key table with another name
+_ACTIONS = {"rm": "remove"}  # commands whose action has a different id in the keymap
 
 
 class Commands(Controller):
-    """Parses a line and passes it to the right controller."""
+    """Reads commands from the command line or the palette and dispatches them to the other controllers."""
 
     def do_command(self) -> None:
         self.begin()
@@ -41,12 +41,12 @@ class Commands(Controller):
         self.begin(palette=True)
 
     def begin(self, line: str = "", *, palette: bool = False) -> None:
-        """Open the command line, or the palette. `line`: the beginning of a command, or all of it."""
+        """Open the command line, or the palette if `palette` is true. `line` is the initial text of the input field."""
         from dfs_tui.app.command_prompt import PromptDialog  # dialogs are imported when one is opened
 
         dialog = PromptDialog(
-            "What to do?" if palette else "Command",
-            self._offers(palette=palette),
+            "Find an action" if palette else "Command",
+            self._completer(palette=palette),
             self.glyphs,
             past=self.app.preferences.remembered.commands,
             palette=palette,
@@ -56,18 +56,21 @@ class Commands(Controller):
         bridge = self.bridge
         self.show_dialog(dialog, lambda line: self._after_prompt(line, bridge) if line is not None else None)
 
-    def _offers(self, *, palette: bool) -> Callable[[str], list[CommandCompletion]]:
-        """Completions of a line, from what is known when it is typed: keys come and go meanwhile."""
-        return lambda text: [*(self._actions(text) if palette else ()), *command_parser.offers(text, self._known())]
+    def _completer(self, *, palette: bool) -> Callable[[str], list[CommandCompletion]]:
+        """Return a function that completes a command line from current data, since keys change while the user types."""
+        return lambda text: [
+            *(self._actions(text) if palette else ()),
+            *command_parser.offers(text, self._completion_sources()),
+        ]
 
     async def _paths(self, line: str) -> Sequence[CommandCompletion]:
-        """Completions of the path at the end of the line, if there is one."""
+        """Return completions for the local path at the end of the line, if the line ends with a path."""
         typed = typed_path(line)
         if typed is None:
             return ()
         return path_offers(typed, await local_fs.list_folder(split_path(typed.text)[1]))
 
-    def _known(self) -> CompletionSources:
+    def _completion_sources(self) -> CompletionSources:
         rows = node_rows(self.bridge.view)
         return CompletionSources(
             keys=self.bridge.keys.visible if self.app.view_name == "keys" else self.bridge.keys.entries,
@@ -76,26 +79,26 @@ class Commands(Controller):
             clusters=list(self.app.clusters.known),
             sorts=COLUMNS,
             workers=sorted({worker.name for _, worker in worker_rows(self.bridge.view).values()}),
-            places=self._places(),
+            places=self._locations(),
         )
 
-    def _places(self) -> list[str]:
-        """Places to connect to: those named or used before, and the addresses of this cluster's nodes."""
+    def _locations(self) -> list[str]:
+        """Return the completions for `attach`: known clusters, earlier locations, this cluster's nodes and "demo"."""
         past = self.app.preferences.remembered.commands
-        gone_to = [line.removeprefix("attach ") for line in past if line.startswith("attach ")]
+        attached_before = [line.removeprefix("attach ") for line in past if line.startswith("attach ")]
         newest = self.bridge.view.freshest
         nodes = [address_of(peer) for peer in newest.report.peers] if newest is not None else []
-        found = dict.fromkeys([*self.app.clusters.known, *reversed(gone_to), *nodes, "demo"])
-        return [place for place in found if place and place != self.app.clusters.shown]
+        found = dict.fromkeys([*self.app.clusters.known, *reversed(attached_before), *nodes, "demo"])
+        return [location for location in found if location and location != self.app.clusters.shown]
 
     def _actions(self, text: str) -> list[CommandCompletion]:
-        """Available actions whose description contains all these words, those of other views last."""
+        """Return the available actions whose description contains every word of `text`, those of other views last."""
         words, view = text.casefold().split(), self.app.keys_view
         here: list[CommandCompletion] = []
         elsewhere: list[CommandCompletion] = []
         for action in self.app.settings.table.actions:
-            said = f"{action.label} {action.text} {action.group}"
-            if self.app.offers(action.id) and all(word in said.casefold() for word in words):
+            searchable = f"{action.label} {action.text} {action.group}"
+            if self.app.offers(action.id) and all(word in searchable.casefold() for word in words):
                 shown, possible = f"{shown_keys(action):<13} {action.label}", in_view(action, view)
                 does = action.text if possible else f"{where(action)}: {action.text}"
                 offer = CommandCompletion(f"!{action.id} {action.label}", does, shown)
@@ -103,7 +106,10 @@ class Commands(Controller):
         return [*here, *elsewhere]
 
     def _after_prompt(self, line: str, bridge: Bridge) -> None:
-        """Do this if the cluster of `bridge` is still on screen. A command is remembered in any case."""
+        """Run the command or action that the prompt returned, unless the dashboard has left the cluster of `bridge`.
+
+        A command is added to the history either way.
+        """
         command = command_parser.understood(line) if not line.startswith("!") else None
         if command is not None:
             kept = [each for each in self.app.preferences.remembered.commands if each != command.line]
@@ -116,22 +122,23 @@ class Commands(Controller):
             self.app.perform(line[1:])
 
     async def obey(self, command: Command) -> None:
-        """Carry out a command."""
+        """Run a parsed command, after switching to its cluster if it names one."""
         name, words = command.verb.name, command.words
         if command.cluster:
             if not await self.app.clusters.reach(command.cluster):
                 return
-            if begun := BEGUN.get():
-                BEGUN.set(begun._replace(bridge=self.bridge))  # the command is meant for this cluster
+            if origin := BEGUN.get():
+                # The command itself requested the switch, so its dialogs may open
+                BEGUN.set(origin._replace(bridge=self.bridge))
         match name:
             case "node":
-                self._obey_node(words)
+                self._run_node_command(words)
             case "attach" | "demo":
                 await self.app.clusters.attach(" ".join(words) or name)
             case "repair" if words:
                 await self.app.repair.set_repair_rate(words[-1])
             case "retrieve":
-                self._obey_retrieve(command)
+                self._run_retrieve_command(command)
             case "mv" | "cp":
                 keys, target = command.parted("to")
                 if target and self._choose_keys(" ".join(keys), keys):
@@ -149,7 +156,7 @@ class Commands(Controller):
             case "cluster" if words:
                 await self.app.clusters.reach(" ".join(words))
             case "at":
-                self._look_back(" ".join(words))
+                self._show_keys_at(" ".join(words))
             case "trash":
                 self.app.enter("keys")
                 self.app.perform("trash")
@@ -161,7 +168,7 @@ class Commands(Controller):
                 self.app.enter(name)
                 self.app.lists.filter_by(command.filter)
                 if words:
-                    self._turn_to(words[0])
+                    self._show_transfers_tab(words[0])
             case "store":
                 command, excluded = command.without_exclusions()
                 paths, folder = command.parted("as")
@@ -186,7 +193,10 @@ class Commands(Controller):
                 self.app.perform(_ACTIONS.get(name, name))
 
     def _choose_keys(self, wanted: str, words: Sequence[str]) -> bool:
-        """Put the cursor on this key, or mark all that match a pattern. False: there is none."""
+        """Open the Keys view and select the key `wanted`, or mark all keys that match it as a pattern.
+
+        The selection is left unchanged if `words` is empty. Shows a warning and returns False if nothing matches.
+        """
         self.app.enter("keys")
         if not words:
             return True
@@ -205,30 +215,30 @@ class Commands(Controller):
         self.app.folders.show(found[0])
         return True
 
-    def _obey_retrieve(self, command: Command) -> None:
+    def _run_retrieve_command(self, command: Command) -> None:
         command, if_exists = command.without_if_exists()
-        words, place = command.parted("to")
+        words, destination = command.parted("to")
         if self._choose_keys(" ".join(words), words):
-            if place or if_exists is not IfExists.NUMBER:
-                self.app.transfers.retrieve_to(place, if_exists)
+            if destination or if_exists is not IfExists.NUMBER:
+                self.app.transfers.retrieve_to(destination, if_exists)
             else:
                 self.app.perform("retrieve")
 
-    def _turn_to(self, tab: str) -> None:
+    def _show_transfers_tab(self, tab: str) -> None:
         if tab not in NAMES:
-            self.say(f"Transfers are {', '.join(NAMES)}; not '{tab}'.", Level.WARNING)
+            self.say(f"The tabs of Transfers are {', '.join(NAMES)}; not '{tab}'.", Level.WARNING)
             return
         self.app.transfers.show_tab(tab)
 
-    def _look_back(self, moment: str) -> None:
-        at_s = local_fs.read_moment(moment)
+    def _show_keys_at(self, when: str) -> None:
+        at_s = local_fs.read_moment(when)
         if isinstance(at_s, str):
             self.say(at_s, Level.WARNING)
             return
         self.app.enter("keys")
         self.app.folders.look_back(at_s)
 
-    def _obey_node(self, words: tuple[str, ...]) -> None:
+    def _run_node_command(self, words: tuple[str, ...]) -> None:
         what, *names = words
         action = command_parser.NODE_ACTIONS[what]
         self.app.enter("nodes")
@@ -247,7 +257,9 @@ class Commands(Controller):
             self.app.perform(action)
 
     def _choose_nodes(self, names: Sequence[str]) -> bool:
-        """Put the cursor on this node, or mark several. False: one of them does not exist."""
+        """Move the cursor to the named node, or mark the nodes if there are several. Returns False if one is
+        unknown.
+        """
         rows = {key: row.id for row in node_rows(self.bridge.view) for key in (row.id, row.name)}
         marks, table = self.bridge.row_marks["nodes"], self.app.pane.main_table()
         for name in names:
@@ -262,24 +274,24 @@ class Commands(Controller):
 
     def _sort_by(self, column: str) -> None:
         if column not in COLUMNS:
-            self.say(f"Keys are sorted by {', '.join(COLUMNS)}.", Level.WARNING)
+            self.say(f"Keys can be sorted by {', '.join(COLUMNS)}.", Level.WARNING)
             return
         self.app.lists.sort_keys(Order(column))
 
-    # -- doing something again
+    # -- repeating an action
 
     def show_activity_entry(self, row: str) -> None:
-        """Show an entry of Activity in full. From there it can be repeated."""
+        """Show the details of an Activity entry in a dialog, from which the user can repeat the action."""
         if row not in self.bridge.activity.entries:
             return
         lines = activity_lines(self.bridge.activity.entries[row], self.app.size.width - 12)
         dialog = TextDialog("Action", lines, self.glyphs, again="" if self.app.read_only else "r repeats it")
-        self.ask(dialog, lambda _: self._once_more(row))
+        self.ask(dialog, lambda _: self._repeat(row))
 
     def do_again(self) -> None:
-        self._once_more(self.app.pane.main_table().cursor_id)
+        self._repeat(self.app.pane.main_table().cursor_id)
 
-    def _once_more(self, row: str) -> None:
+    def _repeat(self, row: str) -> None:
         entry = self.bridge.activity.entries.get(row)
         if entry is None:
             self.say("No action is selected.", Level.WARNING)

@@ -1,6 +1,7 @@
-"""The user's settings file: the first view, the mouse, pictures, columns, keys, clusters, and commands of one's own.
+"""Parse the user's settings file (TOML): initial view, mouse, images, columns, key bindings, clusters and commands.
 
-It is TOML. A mistake never keeps the dashboard from starting: it is named with its line, and everything else counts.
+An error never keeps the dashboard from starting. It is reported with its line number, and all valid settings still
+apply.
 """
 
 from __future__ import annotations
@@ -34,30 +35,32 @@ LISTS: Mapping[str, Sequence[Column]] = {
     "repair": WORKER_COLUMNS,
     "activity": ACTIVITY_COLUMNS,
 }
-_CHOICES = {  # what each is, and its values
+_CHOICES = {  # for each setting, its name in error messages and its allowed values
     "view": ("view", ("", *VIEW_NAMES)),
-    "pictures": ("kind of pictures", ("auto", "blocks", "kitty", "iterm2", "sixel")),
+    "pictures": ("image protocol", ("auto", "blocks", "kitty", "iterm2", "sixel")),
 }
-OWN = "own_"  # before the number of a command, in the name of its action
+OWN = "own_"  # the action id of a user command is this prefix followed by the command's number
 PLACEHOLDERS = ("key", "node", "cluster", "answer")
 _PLACEHOLDER = re.compile(rf"\{{({'|'.join(PLACEHOLDERS)})\}}")
-# Programs that hand their words to a shell: there, a name is quoted, which only works outside of other quotes.
+# Programs that pass their arguments to a shell. Values are shell-quoted for them, which is safe only outside of other
+# quotes.
 _SHELLS = frozenset(("sh", "bash", "dash", "ash", "ksh", "zsh", "fish"))
-_PASSING_ON = frozenset(("autossh", "rsh", "ssh", "su", "watch"))
-# There may be other such programs (tmux, script, flock, env -S): they get a longer text, and a name only if it has none
-# of the signs that mean something to a shell. Old versions of scp and rsync hand over what follows HOST:.
-_LONGER = re.compile(r"[^\w@%+=:,./-]")
-_TO_HOSTS = frozenset(("rsync", "scp"))
+_SHELL_WRAPPERS = frozenset(("autossh", "rsh", "ssh", "su", "watch"))
+# Other programs may do so too (tmux, script, flock, env -S), typically with an argument that is a longer text. A value
+# is inserted into such a text only if it has no shell metacharacters. Old versions of scp and rsync pass the text after
+# HOST: to a shell.
+_LONG_TEXT = re.compile(r"[^\w@%+=:,./-]")
+_REMOTE_COPIERS = frozenset(("rsync", "scp"))
 _HARMLESS = re.compile(r"[\w@%=:,./][\w@%+=:,./-]*")
 _QUOTING = re.compile(r"['\"`\\#]|<<|\$\{")
 
 
 @dataclass(frozen=True, slots=True)
 class OwnCommand:
-    """A command of the user. `run`: the program and its arguments, with placeholders.
+    """A command defined in the user's settings. `run` is the program and its arguments, with placeholders.
 
-    `question` must be answered with yes, and `prompt` with a text, which is `{answer}`. With `terminal`, the program
-    gets the whole terminal until it ends.
+    If `question` is set, the user must confirm it first. If `prompt` is set, the user is asked for a text, which
+    replaces `{answer}`. If `terminal` is true, the program takes over the terminal until it exits.
     """
 
     name: str
@@ -69,15 +72,16 @@ class OwnCommand:
     terminal: bool = False
 
     def needs(self, placeholder: str) -> bool:
-        """Does it act on this?"""
+        """Return whether the command's arguments or its question use the placeholder, such as "key" for `{key}`."""
         return any(f"{{{placeholder}}}" in text for text in (*self.run, self.question))
 
     def words(self, values: Mapping[str, str]) -> list[str]:
-        """The program and its arguments. Each value is one argument, or a part of one, whatever it contains.
+        """Return the program and its arguments with `values` substituted. A value is never split into several
+        arguments.
 
-        ValueError: the program might read a name as something else, and run a part of it.
+        Raises ValueError if a value has special characters and the program might pass it to a shell unquoted.
         """
-        shell, words = _shell_texts(self.run), []
+        shell, words = _shell_arguments(self.run), []
         for at, word in enumerate(self.run):
             for name in () if at in shell or self._is_plain(word) else _PLACEHOLDER.findall(word):
                 if name != "answer" and values[name] and not _HARMLESS.fullmatch(values[name]):
@@ -87,33 +91,37 @@ class OwnCommand:
         return words
 
     def _is_plain(self, word: str) -> bool:
-        """Whether it is no text that another program could hand to a shell."""
+        """Return whether the argument `word` is simple enough that no program is likely to pass it to a shell."""
         before, _, _ = word.partition("{")
-        to_host = ":" in before and any(PurePath(each).name in _TO_HOSTS for each in self.run)
-        return not to_host and not _LONGER.search(_PLACEHOLDER.sub("", word))
+        to_host = ":" in before and any(PurePath(each).name in _REMOTE_COPIERS for each in self.run)
+        return not to_host and not _LONG_TEXT.search(_PLACEHOLDER.sub("", word))
 
 
 def filled_in(text: str, values: Mapping[str, str], quote: Callable[[str], str] = str) -> str:
-    """The text with these values in place of the placeholders."""
+    """Return `text` with each placeholder replaced by its entry in `values`, passed through `quote`."""
     return _PLACEHOLDER.sub(lambda found: quote(values[found[1]]), text)
 
 
-def _shell_texts(words: Sequence[str]) -> frozenset[int]:
-    """The positions of the words that a shell reads as a part of a program."""
+def _shell_arguments(words: Sequence[str]) -> frozenset[int]:
+    """Return the indexes of the arguments in `words` that a shell will interpret, such as the script of `sh -c`."""
     names = [PurePath(word).name for word in words]
     for at, name in enumerate(names):
-        if name in _PASSING_ON:
+        if name in _SHELL_WRAPPERS:
             return frozenset(range(at + 1, len(words)))
         if name in _SHELLS:
-            options = [place for place in range(at + 1, len(words)) if re.fullmatch(r"[-+]\w*c\w*", words[place])]
+            options = [index for index in range(at + 1, len(words)) if re.fullmatch(r"[-+]\w*c\w*", words[index])]
             rest = range(options[0] + 1, len(words)) if options else ()
-            return frozenset(next(([place] for place in rest if words[place][:1] not in "-+"), ()))
+            return frozenset(next(([index] for index in rest if words[index][:1] not in "-+"), ()))
     return frozenset()
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """`columns`: by the names of a list's usual columns, those to show. `commands`: by the name of their action."""
+    """The parsed settings file.
+
+    `columns` maps the names of a table's default columns to the names of those to show. `commands` holds the user's
+    commands by action id. `mistakes` lists the errors found in the file.
+    """
 
     view: str = ""
     mouse: bool = True
@@ -125,23 +133,23 @@ class Settings:
     mistakes: tuple[str, ...] = ()
 
     def arranged(self, columns: Sequence[Column]) -> tuple[Column, ...]:
-        """The columns of a list as the user wants them."""
+        """Return a table's default `columns` filtered and ordered according to the settings."""
         wanted = self.columns.get(tuple(column.name for column in columns))
         by_name = {column.name: column for column in columns}
         return tuple(by_name[name] for name in wanted) if wanted else tuple(columns)
 
 
-Place = tuple[str | int, ...]
+TomlPath = tuple[str | int, ...]
 
 
-def lines_of(text: str) -> dict[Place, int]:
-    """The line of each table and value by its place: ("keys", "store"), ("commands", 0, "run").
+def lines_of(text: str) -> dict[TomlPath, int]:
+    """Return the line number of each TOML table and value by its path, such as ("commands", 0, "run").
 
-    Only what begins a line and has its table's heading above is found.
+    Only entries that start a line below their table's header are found; inline tables are not searched.
     """
-    found: dict[Place, int] = {}
+    found: dict[TomlPath, int] = {}
     tables: Counter[str] = Counter()
-    table: Place = ()
+    table: TomlPath = ()
     for number, line in enumerate(text.splitlines(), 1):
         name = re.split("[]=#]", line.lstrip(" \t["))[0].strip(" \t\"'")
         if line.lstrip().startswith("["):
@@ -154,46 +162,49 @@ def lines_of(text: str) -> dict[Place, int]:
 
 
 class _Reader:
-    """Takes from a document what is right, and notes what is wrong."""
+    """Validates the values of a TOML document and collects the errors with their line numbers."""
 
     def __init__(self, text: str) -> None:
         self._text = text
-        self._lines: dict[Place, int] | None = None
+        self._lines: dict[TomlPath, int] | None = None
         self.mistakes: list[tuple[int, str]] = []
 
-    def wrong(self, place: Place, why: str) -> None:
+    def wrong(self, path: TomlPath, why: str) -> None:
         if self._lines is None:
             self._lines = lines_of(self._text)
-        while place and place not in self._lines:
-            place = place[:-1]
-        self.mistakes.append((self._lines.get(place, 1), why))
+        while path and path not in self._lines:
+            path = path[:-1]
+        self.mistakes.append((self._lines.get(path, 1), why))
 
-    def known(self, given: object, place: Place, names: Sequence[str] | None, what: str) -> Iterator[tuple[str, Any]]:
-        """The entries of a table with these names; None: with any."""
+    def known(self, given: object, path: TomlPath, names: Sequence[str] | None, what: str) -> Iterator[tuple[str, Any]]:
+        """Yield the entries of the table `given` whose names are in `names`, and record an error for each other entry.
+
+        If `names` is None, every name is accepted. `what` is the noun for an entry in error messages.
+        """
         if not isinstance(given, dict):
-            self.wrong(place, f"{place[-1]} must be a table")
+            self.wrong(path, f"{path[-1]} must be a table")
             return
         for name, value in given.items():
             if names is None or name in names:
                 yield name, value
                 continue
-            from difflib import get_close_matches  # only mistakes need it
+            from difflib import get_close_matches  # imported here, because only errors need it
 
             near = get_close_matches(name, names, 1)
-            self.wrong((*place, name), f"there is no {what} {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
+            self.wrong((*path, name), f"there is no {what} {name!r}{f'; did you mean {near[0]!r}?' if near else ''}")
 
-    def value(self, value: object, place: Place, like: object) -> bool:
-        """Is the value of this kind?"""
-        kinds = {str: "a text in quotes", bool: "true or false", list: "a list of texts"}
+    def value(self, value: object, path: TomlPath, like: object) -> bool:
+        """Return whether `value` has the same type as `like`, and record an error if not."""
+        kinds = {str: "a string in quotes", bool: "true or false", list: "a list of strings"}
         right = type(value) is type(like) and (not isinstance(value, list) or all(isinstance(v, str) for v in value))
         if not right:
-            self.wrong(place, f"{place[-1]} must be {kinds[type(like)]}")
+            self.wrong(path, f"{path[-1]} must be {kinds[type(like)]}")
         return right
 
 
 def understood(text: str) -> Settings:
-    """The settings in a TOML text. Mistakes are in `Settings.mistakes`."""
-    import tomllib  # most users have no such file
+    """Parse the TOML text of a settings file. Errors are returned in `Settings.mistakes`, not raised."""
+    import tomllib  # imported here, because most users have no settings file
 
     try:
         given = tomllib.loads(text)
@@ -218,7 +229,7 @@ def understood(text: str) -> Settings:
         if reader.value(place, ("clusters", name), "") and place.strip():
             places[name] = place
         elif isinstance(place, str):
-            reader.wrong(("clusters", name), f"where is {name}? HOST:PORT, a data folder or a control socket")
+            reader.wrong(("clusters", name), f"{name} needs HOST:PORT, a data directory or a control socket")
     commands = dict(_commands(reader, tables.get("commands", [])))
     found = Settings(
         **simple,
@@ -233,11 +244,11 @@ def understood(text: str) -> Settings:
 def _columns(reader: _Reader, given: object) -> Iterator[tuple[tuple[str, ...], tuple[str, ...]]]:
     for name, wanted in reader.known(given, ("columns",), tuple(LISTS), "list"):
         usual = tuple(column.name for column in LISTS[name])
-        place = ("columns", name)
-        if not reader.value(wanted, place, []):
+        path = ("columns", name)
+        if not reader.value(wanted, path, []):
             continue
-        for odd in [each for each in wanted if each not in usual]:
-            reader.wrong(place, f"{name} has no column {odd!r}; it has {', '.join(usual)}")
+        for unknown in [each for each in wanted if each not in usual]:
+            reader.wrong(path, f"{name} has no column {unknown!r}; it has {', '.join(usual)}")
         if kept := tuple(dict.fromkeys(each for each in wanted if each in usual)):
             yield usual, kept
 
@@ -248,92 +259,104 @@ def _commands(reader: _Reader, given: object) -> Iterator[tuple[str, OwnCommand]
         return
     like = {"name": "", "run": "", "key": "", "views": [], "prompt": "", "question": "", "terminal": True}
     for number, each in enumerate(given):
-        place: Place = ("commands", number)
+        path: TomlPath = ("commands", number)
         values: dict[str, Any] = {}
-        for name, value in reader.known(each, place, tuple(like), "setting of a command"):
-            if reader.value(value, (*place, name), [] if name == "run" and isinstance(value, list) else like[name]):
+        for name, value in reader.known(each, path, tuple(like), "setting of a command"):
+            if reader.value(value, (*path, name), [] if name == "run" and isinstance(value, list) else like[name]):
                 values[name] = tuple(value) if isinstance(value, list) else value
         try:
             run = values.get("run", "")
             values["run"] = run if isinstance(run, tuple) else tuple(shlex.split(run))
         except ValueError as error:
-            reader.wrong((*place, "run"), f"{str(error).lower()} in what to run")
+            reader.wrong((*path, "run"), f"{str(error).lower()} in 'run'")
             continue
         if not values.get("name") or not values["run"]:
-            reader.wrong(place, "a command needs a name, and what to run")
+            reader.wrong(path, "a command needs both 'name' and 'run'")
             continue
         if why := _unsafe(values["run"]):
-            reader.wrong((*place, "run"), why)
+            reader.wrong((*path, "run"), why)
             continue
-        for odd in [view for view in values.get("views", ()) if view not in VIEW_NAMES]:
-            reader.wrong((*place, "views"), f"there is no view {odd!r}; there are {', '.join(VIEW_NAMES)}")
+        for unknown in [view for view in values.get("views", ()) if view not in VIEW_NAMES]:
+            reader.wrong((*path, "views"), f"there is no view {unknown!r}; there are {', '.join(VIEW_NAMES)}")
         yield f"{OWN}{number + 1}", OwnCommand(**values)
 
 
 def _unsafe(words: Sequence[str]) -> str:
-    """Why a name would not reach the program as one argument; empty if it does."""
-    for at in _shell_texts(words):
+    """Return an error message if a shell script in `words` has quoting that would make a placeholder unsafe, else
+    "".
+    """
+    for at in _shell_arguments(words):
         if (found := _PLACEHOLDER.search(words[at])) and _QUOTING.search(words[at]):
-            return f"a shell reads {words[at]!r}: write no quotes, \\, # or ${{ there; {found[0]} is quoted by itself"
+            return f"a shell reads {words[at]!r}: use no quotes, \\, # or ${{ there; {found[0]} is quoted for you"
     return ""
 
 
 def _key_table(reader: _Reader, given: object, commands: Mapping[str, OwnCommand]) -> KeyTable:
-    """All actions with the keys that the user gave them. Such a key is taken from the action that usually has it."""
-    own = [
+    """Build the key table from the defaults, the [keys] table `given` and the user's commands.
+
+    A key that the user binds is removed from the action that has it by default.
+    """
+    user_actions = [
         Action(name, "", each.name, " ".join(each.run), each.views or ("keys",) * each.needs("key"), 15, OWN_COMMANDS)
         for name, each in commands.items()
     ]
-    every = {action.id: action for action in (*ACTIONS, *own)}
-    places: dict[str, Place] = {name: ("commands", int(name.removeprefix(OWN)) - 1, "key") for name in commands}
+    every = {action.id: action for action in (*ACTIONS, *user_actions)}
+    paths: dict[str, TomlPath] = {name: ("commands", int(name.removeprefix(OWN)) - 1, "key") for name in commands}
     wanted = [(name, each.key) for name, each in commands.items()]
     wanted += reader.known(given, ("keys",), tuple(action.id for action in ACTIONS), "action")
     chosen: dict[str, list[str]] = {}
 
-    def rival(action: Action, key: str) -> str:
-        """The action that the user gave this key in the same views."""
+    def conflicting_action(action: Action, key: str) -> str:
+        """Return the id of an action that the user has already bound to `key` in the same views, or "" if none."""
         views = set(action.views)
         met = (other for other in chosen if action.views == every[other].views or views & set(every[other].views))
         return next((other for other in met if key in chosen[other]), "")
 
     for name, written in wanted:
-        place = places.get(name, ("keys", name))
-        if not reader.value(written, place, ""):
+        path = paths.get(name, ("keys", name))
+        if not reader.value(written, path, ""):
             continue
         keys: list[str] = []
         for each in written.split():
             key = key_of(each)
             if not key:
-                reader.wrong(place, f"there is no key {each!r}; keys are written like a, A, /, f5, ctrl+a")
-            elif other := rival(every[name], key):
-                reader.wrong(place, f"{each} is the key of {every[other].label} already")
+                reader.wrong(path, f"there is no key {each!r}; keys are written like a, A, /, f5, ctrl+a")
+            elif other := conflicting_action(every[name], key):
+                reader.wrong(path, f"{each} is already bound to {every[other].label}")
             else:
                 keys.append(key)
         chosen[name] = keys
     return KeyTable(
-        replace(action, bound=" ".join(chosen.get(name, [key for key in action.keys if not rival(action, key)])))
+        replace(
+            action,
+            bound=" ".join(chosen.get(name, [key for key in action.keys if not conflicting_action(action, key)])),
+        )
         for name, action in every.items()
     )
 
 
 def printed() -> str:
-    """A settings file with all defaults."""
+    """Return the text of a settings file with all defaults, for --print-settings."""
     lines = [
         "# Settings of dfs-tui. A line that is left out has its default.",
         "",
-        f'view = ""  # the first view; empty: the last one. {", ".join(VIEW_NAMES)}',
-        "mouse = true  # false: the terminal itself selects text",
-        'pictures = "auto"  # what the terminal can draw, else blocks; or one of blocks, kitty, iterm2, sixel',
+        f'view = ""  # view at startup; empty for the last one used. {", ".join(VIEW_NAMES)}',
+        "mouse = true  # false leaves the mouse to the terminal, for selecting text",
+        'pictures = "auto"  # image protocol: auto (detect it, fall back to blocks), blocks, kitty, iterm2 or sixel',
         "",
-        "# More clusters for the list (w): a name, and HOST:PORT, a data folder or a control socket.",
+        "# More clusters for the Clusters view (w): a name, and HOST:PORT, a data directory or a control socket.",
         "[clusters]",
         '# nas = "nas.lan:7420"',
         "",
-        "# The columns of each list in their order. What does not fit is left out.",
+        "# The columns of each list in order. Columns that do not fit are hidden.",
         "[columns]",
     ]
     lines += [f"{name} = [{', '.join(_quoted(column.name) for column in columns)}]" for name, columns in LISTS.items()]
-    lines += ["", '# Keys are written like a, A, /, f5, ctrl+a; several with spaces, "" for none.', "[keys]"]
+    lines += [
+        "",
+        '# Key bindings, written like a, A, /, f5, ctrl+a. Separate several with spaces; use "" for none.',
+        "[keys]",
+    ]
     lines += [f"{action.id} = {_quoted(shown_keys(action))}  # {action.text}" for action in ACTIONS]
     return "\n".join(lines) + _EXAMPLE
 
@@ -343,9 +366,9 @@ def _quoted(text: str) -> str:
 
 
 _EXAMPLE = """
-# Commands of your own. {key}, {node} and {cluster} are the selected ones, {answer} is what you type at the prompt.
-# Each is one argument, whatever it contains. In a longer text, which the program may hand to a shell, it must have no
-# spaces or special signs, unless that text is for sh -c. With marked keys, the command runs once for each.
+# Your own commands. {key}, {node} and {cluster} stand for the selection, {answer} for what you type at the prompt.
+# A value is never split into several arguments. Inside a longer argument, which the program may pass to a shell, it
+# must have no spaces or special characters, except in the script of sh -c. The command runs once for each marked key.
 # [[commands]]
 # name = "Page through"
 # key = "ctrl+e"

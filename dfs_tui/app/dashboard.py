@@ -1,7 +1,7 @@
-"""DfsApp: lays out the main screen, decides when to draw, and passes actions to controllers.
+"""`DfsApp`, the Textual app: it lays out the main screen, decides when to draw, and routes actions to controllers.
 
-`pump` runs four times a second: it applies the events that arrived and draws what changed, and what ages once a second.
-Anything that waits runs in a worker; the app continues if one fails.
+`pump` runs up to four times a second. It applies the events that have arrived and redraws what changed; ages are
+redrawn once a second. Anything that has to wait runs in a Textual worker, and the app continues if a worker fails.
 """
 
 from __future__ import annotations
@@ -72,8 +72,8 @@ from dfs_tui.widgets.text_lines import Hints, Lines, Tabs
 W = TypeVar("W", bound=Widget)
 
 PUMP_S = 0.25
-QUIET_S = 40  # without events and keys; longer than anything that happened is shown
-RESTS_S = 5  # from then on, everything is drawn once in this time
+QUIET_S = 40  # the app is idle after this long without events or keys; longer than any transient display lasts
+IDLE_REDRAW_S = 5  # interval of full redraws while the app is idle
 PANES = (
     *(ClusterPane, NodesPane, PeersPane, KeysPane, TransfersPane, LogsPane, RepairPane),
     *(TimelinePane, ActivityPane, ClustersPane, GatewaysPane, SyncedPane),
@@ -82,7 +82,7 @@ WIDTH_MIN, HEIGHT_MIN = 60, 16
 
 
 class DfsApp(App[None]):
-    """The dashboard of one source."""
+    """The dashboard app. It shows one cluster at a time, through `bridge`, and owns all controllers."""
 
     CSS_PATH = "../styles/dashboard.tcss"
     TITLE = "dfs"
@@ -90,26 +90,26 @@ class DfsApp(App[None]):
     HORIZONTAL_BREAKPOINTS = [(0, "-narrow"), (110, "-wide"), (140, "-xwide")]  # noqa: RUF012 - as Textual declares it
     VERTICAL_BREAKPOINTS = [(0, "-low"), (30, "-high"), (48, "-tall")]  # noqa: RUF012
     BINDINGS: ClassVar[list[BindingType]] = [
-        # Only the ctrl keys of quit work in text fields and dialogs.
+        # Only the ctrl shortcuts for quitting also work in text fields and dialogs.
         Binding(key, f"press('{key}')", show=False, priority=key in ("ctrl+q", "ctrl+c"))
         for key in USUAL.keys
     ]
 
     def __init__(self, bridge: Bridge, glyphs: Glyphs) -> None:
-        # Set before the theme: otherwise Textual turns colours into greys, and this theme's into black on black.
+        # Set this before the theme. Otherwise Textual converts colours to greys, which makes this theme black on black.
         super().__init__(ansi_color=True if "NO_COLOR" in os.environ else None)
         if self.console.color_system == "256":
             self._filters.append(NearestColours())
-        self.painting = ScreenDiff()
-        self.clear_pictures: Callable[[], None] = lambda: None  # those that the terminal itself draws
+        self.screen_diff = ScreenDiff()
+        self.clear_pictures: Callable[[], None] = lambda: None  # clears images drawn with a terminal graphics protocol
         self.bridge = bridge
         self.glyphs = glyphs
         self.read_only = False
         self.takes_mouse = True
         self.key_at = 0.0  # when the last key was pressed (monotonic)
-        self.deaf_until = 0.0  # keys before this were not meant for the dialog that has just opened
+        self.deaf_until = 0.0  # keys pressed before this time were not meant for the dialog that just opened
         self._drawn_second = 0
-        self._moved_at = 0.0  # when an event came (monotonic)
+        self._last_event_at = 0.0  # when the last event arrived (monotonic)
         self.status = Status(self)
         self.views = Views(self)
         self.lists = Lists(self)
@@ -136,7 +136,7 @@ class DfsApp(App[None]):
         self.theme = "ansi-dark" if self.no_color else THEMES[0].name  # Textual's own filter would still send greys
 
     def configure(self, settings: Settings) -> None:
-        """Use these settings, before the app runs."""
+        """Apply the user's settings. Call this before the app runs."""
         self.settings = settings
         for key in set(settings.table.keys) - set(USUAL.keys):
             self.bind(key, f"press('{key}')", show=False)
@@ -144,7 +144,7 @@ class DfsApp(App[None]):
     # -- layout
 
     def get_default_screen(self) -> MainScreen:
-        """The main screen with the classes for its size, so that Textual computes its styles only once."""
+        """Create the main screen with its size classes already set, so that Textual computes its styles only once."""
         screen = MainScreen(lambda: self.pane.main_table())  # noqa: PLW0108 - there is no pane yet
         width, height = self.size
         for size, breakpoints in ((width, self.HORIZONTAL_BREAKPOINTS), (height, self.VERTICAL_BREAKPOINTS)):
@@ -170,8 +170,8 @@ class DfsApp(App[None]):
     def on_mount(self) -> None:
         self.app_resume_signal.subscribe(self, lambda _: self.screen.refresh())  # the terminal was cleared
         self.bridge.refresh_now = self.refresh_now
-        if place := self.preferences.remembered.place:
-            self.transfers.run(self.transfers.restore_downloads(place), "place", "place")
+        if directory := self.preferences.remembered.place:
+            self.transfers.run(self.transfers.restore_downloads(directory), "place", "place")
         self.call_after_refresh(self.preferences.apply)
         self.set_class(self.glyphs.box == "ascii", "-ascii")
         self.enter(self.views.wanted)
@@ -179,27 +179,27 @@ class DfsApp(App[None]):
         self.set_interval(PUMP_S, self._tick)
 
     def watch_source(self) -> None:
-        """Watch the source of the cluster on screen."""
+        """Start a worker that receives the events of the cluster on screen."""
         self.run_worker(self.bridge.watch(), name="watch", group="watch", exit_on_error=False)
 
     def on_resize(self, event: events.Resize) -> None:
         width, height = event.size
-        self.painting.forget((width, height))
+        self.screen_diff.forget((width, height))
         tiny = width < WIDTH_MIN or height < HEIGHT_MIN
         self.screen_stack[0].set_class(tiny, "-tiny")
         if tiny:
-            said = f"The window is {width} x {height}.\ndfs needs {WIDTH_MIN} x {HEIGHT_MIN}.\n\nq leaves"
-            self.screen_stack[0].query_one("#too-small", Static).update(said)
+            text = f"The window is {width} x {height}.\ndfs needs {WIDTH_MIN} x {HEIGHT_MIN}.\n\nq quits"
+            self.screen_stack[0].query_one("#too-small", Static).update(text)
         self.call_after_refresh(self.draw)
         self.draw_soon()  # some widgets were drawn before they had their new width
 
     def main(self, kind: type[W], selector: str) -> W:
-        """A widget of the main screen, also below a dialog."""
+        """Return the widget of the main screen that matches `selector`, even while a dialog is open."""
         return self.screen_stack[0].query_one(selector, kind)
 
     @property
     def main_screen(self) -> MainScreen:
-        """The screen below all dialogs."""
+        """The main screen, which lies below any open dialogs."""
         screen = self.screen_stack[0]
         assert isinstance(screen, MainScreen)
         return screen
@@ -216,14 +216,14 @@ class DfsApp(App[None]):
 
     @property
     def list_name(self) -> str:
-        """The name of the view on screen, or MACHINE if the files of this machine have the focus in Keys."""
+        """The name of the view on screen, or MACHINE if the local file pane of the Keys view has the focus."""
         view = self.view_name
         on_machine = view == "keys" and self.pane.main_table() is self.sides.table
         return MACHINE if on_machine else view
 
     @property
     def keys_view(self) -> str:
-        """The name of the key table in use: the view's, the recovery board's, or the one for reconnecting."""
+        """The context that selects the active key bindings: the view, or a mode such as BOARD, PAST or RECONNECTING."""
         view = self.list_name
         if view == WITHIN[PAST] and self.bridge.past is not None:
             view = PAST
@@ -234,7 +234,7 @@ class DfsApp(App[None]):
         return self.clusters.keys_over(view)
 
     def enter(self, view: str, row: str = "") -> None:
-        """Show a view, with the cursor on this row."""
+        """Switch to `view` and move the cursor to the row with the id `row`, if one is given."""
         if view == "clusters":
             row = row or self.clusters.following
         if "clusters" in (view, self.view_name):
@@ -246,20 +246,23 @@ class DfsApp(App[None]):
     # -- drawing
 
     def _tick(self) -> None:
-        """Pump if something happened, and once a second for ages. After a quiet time, often only the clock advances."""
+        """Run `pump` if events are waiting, and otherwise once a second to update ages.
+
+        While the app is idle, most ticks redraw only the headline with its clock.
+        """
         second, now = int(self.bridge.wall()), self.bridge.now()
         if self.bridge.waiting or self.status.notices.waiting or self._drawn_second < 0:
-            self._moved_at = now
+            self._last_event_at = now
         elif second == self._drawn_second:
             return
-        elif second % RESTS_S and now - max(self._moved_at, self.key_at) > QUIET_S and self.is_drawn:
+        elif second % IDLE_REDRAW_S and now - max(self._last_event_at, self.key_at) > QUIET_S and self.is_drawn:
             self._drawn_second = second
             self.status.draw_top(self.picture())
             return
         self.pump()
 
     def pump(self) -> None:
-        """Apply new events, draw what changed, and let the controllers react."""
+        """Apply new events, redraw what changed, and run the controllers' periodic work."""
         self.keys.settle_places()
         changed = self.bridge.pump()
         news = self.status.notices.take(self.bridge.take_notices(), self.bridge.now())
@@ -274,39 +277,39 @@ class DfsApp(App[None]):
         self.preferences.follow_guide()
 
     def refresh_now(self) -> None:
-        """Pump as soon as the current callback returns, so that a node that came or went is shown at once."""
+        """Schedule `pump` to run right after the current callback, so that an urgent event is shown immediately."""
         self.call_later(self.pump)
 
     def draw_soon(self) -> None:
-        """Draw at the next pump even if nothing happened. For values that may change many times before that."""
+        """Request a redraw at the next `pump`, even if no event arrives. Repeated requests cause only one redraw."""
         self._drawn_second = -1
 
     @property
     def is_drawn(self) -> bool:
-        """Does the main screen exist? Timers may still fire while the app ends."""
+        """True if the main screen's widgets exist. Timers may still fire while the app shuts down."""
         return bool(self.screen_stack) and any(child.id == "headline" for child in self.screen_stack[0].children)
 
     def draw(self) -> None:
-        """Draw the current picture. Lines that did not change are not painted again."""
+        """Draw the current view model. Lines that did not change are not painted again."""
         if not self.is_drawn:
             return
         self.status.dock(self.view_name)
         self._dim_stale()
-        picture = self.picture()
-        if not self.status.draw_top(picture):
+        view_model = self.picture()
+        if not self.status.draw_top(view_model):
             self.draw_soon()
             return
-        self.pane.show(picture)
+        self.pane.show(view_model)
         self.status.draw_message()
 
     def _dim_stale(self) -> None:
-        """Dim the last known data while no node answers, and show its age in the box titles."""
+        """Dim the last known data while no node responds, and show its age in the box titles."""
         stale = self.bridge.view.connection in (Connection.LOST, Connection.FAILED)
         self.main_screen.set_class(stale and not self.no_color, "-stale")
         self.pane.say_state(self.bridge.picture(self.glyphs))
 
     def picture(self) -> ViewModel:
-        """What to draw."""
+        """Return the view model for the next frame: the bridge's data plus the state of the app."""
         return replace(
             self.bridge.picture(self.glyphs),
             changeable=not self.read_only,
@@ -315,7 +318,7 @@ class DfsApp(App[None]):
         )
 
     def export_screenshot(self, *, title: str | None = None, simplify: bool = False) -> str:
-        """A picture of the screen without secrets."""
+        """Return an SVG screenshot, after hiding any secrets in the open dialog."""
         if isinstance(self.screen, Dialog):
             self.screen.conceal()
         return super().export_screenshot(title=title, simplify=simplify)
@@ -323,18 +326,20 @@ class DfsApp(App[None]):
     # -- actions
 
     def action_repaint(self) -> None:
-        """Send the whole screen: another program wrote to the terminal, or it is another terminal now."""
-        self.painting.forget()
+        """Repaint the whole screen, for when another program has written to the terminal or the terminal has
+        changed.
+        """
+        self.screen_diff.forget()
         self.clear_pictures()
         self.screen.refresh()
 
     def action_press(self, key: str) -> None:
-        """Handle a key of the key table."""
+        """Run the action that is bound to `key` in the current view, if there is one."""
         if (action := self.settings.table.action_for(key, self.keys_view)) is not None:
             self.perform(action.id)
 
     def perform(self, action: str) -> None:
-        """Carry out an action of the key table, or say why it is not possible here."""
+        """Run the action with the id `action`, or show why it is not available in the current view."""
         self.preferences.note_action(action)
         if action.startswith("view_"):
             self.enter(action.removeprefix("view_"))
@@ -343,37 +348,40 @@ class DfsApp(App[None]):
         if refusal := self._refusal(action):
             self.status.say(refusal, Level.WARNING)
         elif self.keys_view == MACHINE and "keys" in known.views and MACHINE not in known.views:
-            self.status.say(f"{known.label} is for files of the store: tab goes there.", Level.WARNING)
+            self.status.say(f"{known.label} works on files in the cluster: tab switches there.", Level.WARNING)
         elif not in_view(known, self.keys_view):
             self.status.say(f"{known.label} works {where(known, ' and ')}.", Level.WARNING)
         else:
             self.do(action)
 
     def do(self, action: str) -> None:
-        """Carry out an action, even if its key has another meaning in this view."""
-        if own := self.settings.commands.get(action):
-            from dfs_tui.app.user_commands import OwnCommands  # most users have none
+        """Run the action with the id `action` without checking that it is available in the current view."""
+        if user_command := self.settings.commands.get(action):
+            from dfs_tui.app.user_commands import OwnCommands  # imported here, because most users define none
 
-            OwnCommands(self).begin(own)
+            OwnCommands(self).begin(user_command)
         else:
             next(act for part in self.parts if (act := getattr(part, f"do_{action}", None)) is not None)()
 
     def offers(self, action: str) -> bool:
-        """Can this dashboard do this action at all?"""
+        """Return whether this dashboard can run the action at all, in any view. --read-only disables many actions."""
         return not self._refusal(action)
 
     def _refusal(self, action: str) -> str:
-        """Why an action is not available; empty: it is."""
+        """Return a message that explains why the action is unavailable, or "" if it is available."""
         if action == "open" and (why := self.transfers.why_not_open()):
             return why
         known = self.settings.table.by_id[action]
-        off = f"{known.label} is off with --read-only and --replay: leave (q) and open dfs-tui without it."
+        off = f"{known.label} is off with --read-only and --replay: quit (q) and start dfs-tui without them."
         return off if self.read_only and not known.reads else ""
 
-    # -- what Textual and the widgets report
+    # -- events from Textual and the widgets
 
     async def on_event(self, event: events.Event) -> None:
-        """Pass keys to the guard against typed file names first. While the app ends, nothing takes them."""
+        """Pass each key press to the drop handler first, because some terminals type the path of a dropped file.
+
+        Keys are ignored while the app exits and just after a background task has opened a dialog.
+        """
         if not isinstance(event, events.Key) or event.is_forwarded:
             await super().on_event(event)
         elif self.return_code is None and event.time >= self.deaf_until:
@@ -382,17 +390,17 @@ class DfsApp(App[None]):
                 await super().on_event(event)
 
     async def handle_key(self, event: events.Key) -> None:
-        """Handle a key that is not part of a typed file name."""
+        """Process a key press normally, once the drop handler has found that it is not part of a dropped path."""
         await super().on_event(event)
 
     def on_key(self, event: events.Key) -> None:
-        """Say that a letter has no meaning. Those with one come by here as well, on the way to their binding."""
+        """Show a hint if a printable key has no binding. Bound keys also pass through here, and are left alone."""
         known = event.key in MOVING or event.key in self.settings.table.keys
         if event.is_printable and not known and len(self.screen_stack) == 1:
-            self.status.say(f"{event.character} does nothing here; ? lists all keys.", Level.WARNING)
+            self.status.say(f"{event.character} does nothing here; ? lists all shortcuts.", Level.WARNING)
 
     def on_paste(self, event: events.Paste) -> None:
-        """Text that was pasted outside of a field may name dropped files."""
+        """Treat text that is pasted outside of an input field as the possible paths of dropped files."""
         event.stop()
         self.drops.take_paste(event.text)
 
@@ -410,14 +418,14 @@ class DfsApp(App[None]):
         self.perform(message.action)
 
     def on_cursor_moved(self, message: CursorMoved) -> None:
-        """Update the detail after the cursor moved."""
+        """Update the detail box after the cursor of a table has moved."""
         if message.table == "keys":
             self.keys.inspect_soon()
         else:
             self.draw_soon()
 
     def on_descendant_blur(self, event: events.DescendantBlur) -> None:
-        """The focus went elsewhere, for example by a click. If the whole terminal has lost it, it will come back."""
+        """Close the filter field when another widget takes the focus, but not when the whole terminal loses it."""
         if isinstance(event.widget, FilterLine) and self.app_focus:
             self.lists.end_filter_line()
 
@@ -428,7 +436,7 @@ class DfsApp(App[None]):
         self.lists.sort_by_heading(message.table, message.column)
 
     def on_row_chosen(self, message: RowChosen) -> None:
-        """Enter on a row opens the view or dialog with more about it."""
+        """Handle enter on a table row by opening the view or dialog with its details."""
         match message.table:
             case "home-nodes":
                 self.nodes.edit_unmade(message.row)
@@ -464,18 +472,18 @@ class DfsApp(App[None]):
                 self.views.set_detail_size(0 if self.views.room > 0 else 1)
 
     def on_worker_state_changed(self, event: Worker.StateChanged) -> None:
-        """Report a failed worker by its name, without values."""
+        """Log a failed worker by its name and exception type. The exception's text is left out: it may hold secrets."""
         if event.state is WorkerState.ERROR:
             error = event.worker.error
             kind = type(error).__name__ if error is not None else "error"
             self.bridge.note(Level.ERROR, f"dfs-tui: '{event.worker.name}' failed ({kind}); please report this")
             if event.worker.name == "watch":
                 self.bridge.receive(
-                    SourceFailed("The dashboard receives no more events; quit with q and start it again.")
+                    SourceFailed("The dashboard has stopped receiving events; quit with q and start it again.")
                 )
 
     def _fatal_error(self) -> None:
-        """Print the traceback without local variables: Textual's own shows passphrases and file contents."""
+        """Print the traceback without local variables, which Textual would show and which may hold secrets or data."""
         from rich.traceback import Traceback
 
         self.bell()

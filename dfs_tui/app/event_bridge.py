@@ -1,8 +1,8 @@
-"""Connects a source with the screen: events come in, a picture goes out, and actions of the user are carried out.
+"""The bridge between a source and the screen: it turns events into a view model and runs the user's actions.
 
-Events are only appended to a list. `pump` applies them with `reduce`, at most four times a second. Five thousand events
-a second therefore cost no more than a few drawings. What is done with the cluster are coroutines of its parts, which
-the app starts as workers. Each one ends in an event, and none touches a widget.
+Incoming events are only appended to a list. `pump` applies them in batches with `reduce`, at most four times a second,
+so five thousand events a second cost only a few redraws. Operations on the cluster are coroutines of the bridge's
+components, which the app runs as workers. Each one reports its result as an event and never touches a widget.
 """
 
 from __future__ import annotations
@@ -30,36 +30,37 @@ from dfs_tui.widgets.cells import Glyphs
 from dfs_tui.widgets.row_marks import Marks
 
 R = TypeVar("R")
-# Rare, and somebody waits for them.
+# These events are rare and the user is waiting for them, so they trigger an immediate redraw.
 URGENT = (events.LocalNodesListed, events.LinkOpened, events.LinkLost, events.SourceFailed)
 SAMPLES = 240
 SAMPLE_S = 0.5
-FROZEN_MAX = 200_000  # events that may wait while the picture is frozen: forty seconds of a very busy cluster
+FROZEN_MAX = 200_000  # events that may queue up while the screen is frozen: forty seconds of a very busy cluster
 
 
 class RunningAction:
-    """An action under way. Set `said`, its result for the log; `outcome` is the one for Activity, if it differs.
+    """The handle through which a running user action reports its progress and result.
 
-    `trouble` comes before the reason if it fails.
+    Set `message` to the result for the log, and `outcome` if the Activity view should show a different text. If the
+    action fails, `error_prefix` is put in front of the error message.
     """
 
     said = outcome = trouble = ""
     level = Level.INFO
     failed = False
 
-    def __init__(self, tell: Callable[[str], None]) -> None:
-        self._tell = tell
+    def __init__(self, report_progress: Callable[[str], None]) -> None:
+        self._report_progress = report_progress
 
-    def advance(self, done: int, of: int, did: str) -> None:
-        """Show how many keys are `did` so far."""
-        if done < of:
-            self._tell(f"{fmt.count(done)} of {fmt.plural(of, 'key')} {did}")
+    def advance(self, done: int, total: int, participle: str) -> None:
+        """Report progress as "`done` of `total` keys `participle`", for example "3 of 10 keys removed"."""
+        if done < total:
+            self._report_progress(f"{fmt.count(done)} of {fmt.plural(total, 'key')} {participle}")
 
 
 class Bridge(ClusterData):
-    """What is known of one cluster, and what is done with it.
+    """Holds the dashboard's state for one cluster, updates it from events, and runs operations on that cluster.
 
-    Work that has begun goes on with its own bridge, also after another cluster was brought on screen.
+    A running operation keeps using its own bridge, even after the dashboard has switched to another cluster.
     """
 
     def __init__(self, source: Source, clock: Clock, *, read_only: bool = False) -> None:
@@ -72,7 +73,7 @@ class Bridge(ClusterData):
         self.clock = clock
         self._opened_s = clock.wall()
         self._pending: list[tuple[float, events.SourceEvent]] = []
-        self._serial = 0  # of entries in Activity
+        self._serial = 0  # number of the last Activity entry
         self.refresh_now: Callable[[], None] = lambda: None  # draw now instead of at the next pump
         self.tap: Callable[[events.SourceEvent], None] | None = None  # receives every event as well (the recorder)
         self.files = FileWork(self)
@@ -86,16 +87,16 @@ class Bridge(ClusterData):
         self.samples: deque[Sample] = deque(maxlen=SAMPLES)
         self._sampled_at = -1.0
         self._frozen_at: tuple[float, float] | None = None
-        self._noticed = 0  # while frozen: how many waiting events were searched for messages
+        self._scanned = 0  # while frozen: how many queued events were already scanned for messages
 
     # -- reporting
 
     def receive(self, event: events.SourceEvent) -> None:
-        """Add an event. It is on screen after the next `pump`."""
-        self._pending.append((self.clock.now(), event))  # rates need the time of the event, not of the drawing
+        """Queue an event. It takes effect on screen at the next `pump`."""
+        self._pending.append((self.clock.now(), event))  # rates need the arrival time, not the time of drawing
         if self.tap is not None:
             self.tap(event)
-        if isinstance(event, URGENT) or not self.view.reports:  # the first data is shown at once
+        if isinstance(event, URGENT) or not self.view.reports:  # show the first data immediately
             self.refresh_now()
 
     def note(self, level: Level, text: str) -> None:
@@ -103,95 +104,102 @@ class Bridge(ClusterData):
         self.receive(events.Noted(level, text))
 
     def begin(self, line: str, again: str = "") -> str:
-        """Begin an entry in Activity; see events.ActivityBegun. Returns the entry's id."""
+        """Add an entry to the Activity view and return its id. See `events.ActivityBegun` for the arguments."""
         self._serial += 1
         name = f"{self._serial:06}"
         self.receive(events.ActivityBegun(name, line, again or line * line.startswith(":")))
         return name
 
     def end(self, name: str, outcome: str, *, failed: bool = False) -> None:
-        """Set the outcome of an entry."""
+        """Set the outcome of the Activity entry with the id `name`."""
         self.receive(events.ActivityEnded(name, outcome, failed))
 
     @contextmanager
     def doing(self, line: str, trouble: str, again: str = "") -> Iterator[RunningAction]:
-        """Report an action that the block carries out. `line`, `again`: see events.ActivityBegun.
+        """Track the user action in the `with` block as an Activity entry, and report its result.
 
-        A SourceError ends the block and is reported after `trouble`, which says what was not done.
+        A SourceError from the block is caught and logged after `error_prefix`, which states what was not done. See
+        `events.ActivityBegun` for `line` and `again`.
         """
         name = self.begin(line, again)
-        act = RunningAction(lambda text: self.receive(events.ActivityAdvanced(name, text)))
-        act.trouble = trouble
+        action = RunningAction(lambda text: self.receive(events.ActivityAdvanced(name, text)))
+        action.trouble = trouble
         try:
-            yield act
+            yield action
         except SourceError as error:
-            act.failed = True
-            self.note(Level.ERROR, f"{act.trouble}: {error}")
+            action.failed = True
+            self.note(Level.ERROR, f"{action.trouble}: {error}")
             self.end(name, str(error), failed=True)
         except CancelledError:
             self.end(name, "cancelled", failed=True)
             raise
         else:
-            if act.said:
-                self.note(act.level, act.said)
-            self.end(name, act.outcome or act.said, failed=act.failed)
+            if action.said:
+                self.note(action.level, action.said)
+            self.end(name, action.outcome or action.said, failed=action.failed)
 
     @staticmethod
     async def answer(call: Awaitable[R]) -> R | str:
-        """What a source answers, or why it does not."""
+        """Await `call` and return its result, or the error message if it raises SourceError."""
         try:
             return await call
         except SourceError as error:
             return str(error)
 
     def wall(self) -> float:
-        """Seconds since 1970."""
+        """Return the wall-clock time in seconds since 1970."""
         return self.clock.wall()
 
     def now(self) -> float:
-        """Monotonic seconds."""
+        """Return the monotonic time in seconds."""
         return self.clock.now()
 
     # -- events
 
     @property
     def frozen(self) -> bool:
-        """Is the picture frozen?"""
+        """True if the user has frozen the screen, so that events are queued but not applied."""
         return self._frozen_at is not None
 
     @property
     def waiting(self) -> bool:
-        """Are there events to apply at once? Reports without news can wait while nothing is wrong."""
-        return any(self._matters(event) for _, event in self._pending)
+        """True if any queued event should be applied at the next tick. Routine reports can wait while all is well."""
+        return any(self._needs_redraw(event) for _, event in self._pending)
 
-    def _matters(self, event: events.SourceEvent) -> bool:
+    def _needs_redraw(self, event: events.SourceEvent) -> bool:
         if isinstance(event, events.WorkersReported):
             return False
         if isinstance(event, events.KeysListed):
-            return event.complete  # copies are counted regularly
+            return event.complete  # pages from the periodic copy count can wait
         if not isinstance(event, events.NodeReported) or self.timeline.current is not None:
             return True
         known = self.view.reports.get(event.link)
         return known is None or known.report.health != event.report.health or bool(event.report.repair.left)
 
     def freeze(self) -> bool:
-        """Freeze the picture, or continue. True if it is frozen afterwards. No event is lost."""
+        """Freeze or unfreeze the screen, and return whether it is now frozen. Events queue up while it is frozen."""
         self._frozen_at = None if self.frozen else (self.now(), self.wall())
-        self._noticed = 0
+        self._scanned = 0
         return self.frozen
 
     def _wait_frozen(self) -> bool:
-        """Show messages of the dashboard while other events wait. False: too many wait, so the picture continues."""
+        """Pass the dashboard's own messages to the message line while the screen is frozen; other events stay queued.
+
+        Unfreezes the screen and returns False if too many events are queued.
+        """
         if len(self._pending) > FROZEN_MAX:
             self.freeze()
             self.note(Level.WARNING, "No longer frozen: too many events were waiting")
             return False
-        fresh, self._noticed = self._pending[self._noticed :], len(self._pending)
+        fresh, self._scanned = self._pending[self._scanned :], len(self._pending)
         self._notices.extend(event for _, event in fresh if isinstance(event, events.Noted) and not event.node)
         return True
 
     def pump(self) -> bool:
-        """Apply new events. True if anything changed. The cost depends on their number, not on the cluster's size."""
+        """Apply the queued events and return whether anything changed.
+
+        The cost depends on the number of events, not on the size of the cluster.
+        """
         if self.frozen and self._wait_frozen():
             return False
         pending, self._pending = self._pending, []
@@ -238,18 +246,18 @@ class Bridge(ClusterData):
         return changed
 
     def take_notices(self) -> list[events.Noted]:
-        """Messages of the dashboard since the last call, oldest first."""
+        """Return and clear the dashboard's own messages that arrived since the last call, oldest first."""
         taken = list(self._notices)
         self._notices.clear()
         return taken
 
     def picture(self, glyphs: Glyphs) -> ViewModel:
-        """What to draw now."""
+        """Return the current data as a view model. Its clock stands still while the screen is frozen."""
         now, wall_s = self._frozen_at or (self.now(), self.wall())
         return ViewModel(now=now, wall_s=wall_s, glyphs=glyphs, **{name: getattr(self, name) for name in KNOWN})
 
     def _sample(self, now: float) -> None:
-        due = 1 if self._sampled_at < 0 else int((now - self._sampled_at) / SAMPLE_S)  # no pump while all is quiet
+        due = 1 if self._sampled_at < 0 else int((now - self._sampled_at) / SAMPLE_S)  # no pump runs while idle
         if due < 1:
             return
         self._sampled_at = now if due == 1 else self._sampled_at + due * SAMPLE_S
@@ -259,7 +267,7 @@ class Bridge(ClusterData):
         self.samples.extend([Sample(moving.store_rate, moving.retrieve_rate, repair)] * min(due, SAMPLES))
 
     async def watch(self) -> None:
-        """Watch the source until cancelled."""
+        """Receive events from the source until cancelled. A SourceError is turned into a SourceFailed event."""
         try:
             await self.source.watch(self.receive)
         except SourceError as error:

@@ -1,4 +1,4 @@
-"""The state of the cluster as text: headline, message line, status panel, first steps, and why a list is empty."""
+"""Render the cluster's status as text: the headline, the message line, the Health panel and the first-minute guide."""
 
 from __future__ import annotations
 
@@ -28,21 +28,22 @@ from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone, cell, text_of, wrap_
 HEALTH_TONES: dict[str, Tone] = {"HEALTHY": "good", "DEGRADED": "warn", "AT RISK": "bad", "LOST": "bad"}
 
 
-def headline(picture: ViewModel, width: int, *, frozen: bool = False) -> Cell:
-    """The first line of the screen. Parts that do not fit are left out, the least important first. The clock is at the
-    end.
+def headline(view_model: ViewModel, width: int, *, frozen: bool = False) -> Cell:
+    """Render the top line of the screen: cluster name, health, statistics and, at the right edge, the clock.
+
+    Parts that do not fit into `width` are left out, the least important first.
     """
-    view, glyphs, clock = picture.view, picture.glyphs, fmt.clock(picture.wall_s)
+    view, glyphs, clock = view_model.view, view_model.glyphs, fmt.clock(view_model.wall_s)
     held: list[Cell] = [(("FROZEN", "warn"),)] if frozen else []
     label = fmt.clip_middle(fmt.printable(view.label), 28, glyphs.ellipsis) or "dfs"
     title: Cell = (("dfs", "accent"), (f" {glyphs.crumb} ", "dim"), (label, "strong"))
-    parts = [title, *held, *_state(picture), *_figures(picture)]
-    room = width - len(clock) - 2
+    parts = [title, *held, *_state(view_model), *_statistics(view_model)]
+    available = width - len(clock) - 2
     used = 1
     spans: list[Span] = [(" ", "")]
     for index, part in enumerate(parts):
         length = cell_len(text_of(part)) + (2 if index else 0)
-        if used + length > room:
+        if used + length > available:
             continue
         if index:
             spans.append(("  ", ""))
@@ -53,14 +54,14 @@ def headline(picture: ViewModel, width: int, *, frozen: bool = False) -> Cell:
     return tuple(spans)
 
 
-def _starts(picture: ViewModel) -> bool:
-    """Do nodes start that were not away? Until they have, it is no problem that they do not answer."""
-    starting = any(row.state is NodeState.STARTING for row in node_rows(picture.view))
-    return making(picture.view) or (starting and picture.incident is None)
+def _is_starting(view_model: ViewModel) -> bool:
+    """Return whether nodes are starting normally, not after an outage. Their silence is then not shown as a problem."""
+    starting = any(row.state is NodeState.STARTING for row in node_rows(view_model.view))
+    return making(view_model.view) or (starting and view_model.incident is None)
 
 
-def _state(picture: ViewModel) -> list[Cell]:
-    view, now, glyphs = picture.view, picture.now, picture.glyphs
+def _state(view_model: ViewModel) -> list[Cell]:
+    view, now, glyphs = view_model.view, view_model.now, view_model.glyphs
     match view.connection:
         case Connection.OPENING:
             return [((f"{glyphs.starting} {'STARTING' if view.can_run_nodes else 'CONNECTING'}", "accent"),)]
@@ -71,26 +72,26 @@ def _state(picture: ViewModel) -> list[Cell]:
         case Connection.LOST:
             link = view.next_try()
             tries = f", try {link.tries}" if link is not None and link.tries > 1 else ""
-            said: list[Cell] = [((f"{glyphs.starting} RECONNECTING{tries}", "warn"),)]
+            cells: list[Cell] = [((f"{glyphs.starting} RECONNECTING{tries}", "warn"),)]
             if link is not None and link.denied:
-                said = [((f"{glyphs.down} REFUSED", "bad"),)]
+                cells = [((f"{glyphs.down} REFUSED", "bad"),)]
             elif link is not None and link.retry_at < 0:
-                said = [((f"{glyphs.stopped} NOT CONNECTED", "warn"),)]
+                cells = [((f"{glyphs.stopped} NOT CONNECTED", "warn"),)]
             if view.reports:
-                said.append(((f"data is {fmt.age(view.age_s(now))} old", "warn"),))
-            return said
+                cells.append(((f"data is {fmt.age(view.age_s(now))} old", "warn"),))
+            return cells
         case Connection.LIVE:
             newest = view.freshest
             health = newest.report.health if newest is not None else ""
             tone = HEALTH_TONES.get(health, "warn")
-            if tone != "good" and _starts(picture):
+            if tone != "good" and _is_starting(view_model):
                 return [((f"{glyphs.starting} STARTING", "accent"),)]
             sign = glyphs.up if tone == "good" else glyphs.attention
             return [((f"{sign} {health or 'UNKNOWN'}", tone),)]
 
 
-def _figures(picture: ViewModel) -> list[Cell]:
-    view, keys, now, glyphs = picture.view, picture.keys, picture.now, picture.glyphs
+def _statistics(view_model: ViewModel) -> list[Cell]:
+    view, keys, now, glyphs = view_model.view, view_model.keys, view_model.now, view_model.glyphs
     rows = [row for row in node_rows(view) if row.state is not NodeState.UNMADE]
     up = sum(row.state in (NodeState.UP, NodeState.DRAINING) for row in rows)
     newest = view.freshest
@@ -106,7 +107,7 @@ def _figures(picture: ViewModel) -> list[Cell]:
     cells.append((("keys ", "dim"), (number, figure)))
     copies = "" if view.copies_chosen else f" x{newest.report.copies}"
     cells.append(((fmt.size(keys.size_bytes), figure), (copies, "dim")))
-    moving = summarise(picture.transfers.values(), now)
+    moving = summarise(view_model.transfers.values(), now)
     if moving.active:
         cells.append(((f"{glyphs.store} ", "accent"), (fmt.rate(moving.store_rate), figure)))
         cells.append(((f"{glyphs.retrieve} ", "accent"), (fmt.rate(moving.retrieve_rate), figure)))
@@ -114,14 +115,17 @@ def _figures(picture: ViewModel) -> list[Cell]:
 
 
 NOTICE_S = 8.0  # how long the message line shows a text
-NOTICE_LEAST_S = 2.0  # a problem is shown at least this long before less important news
-NOTICE_EACH_S = 1.0  # other news is shown at least this long before the next
-WAITING_LONG = 3  # with more waiting messages, older ones are skipped; the log has them all
+NOTICE_LEAST_S = 2.0  # minimum time that a message is shown before a less severe one replaces it
+NOTICE_EACH_S = 1.0  # minimum time that a message is shown before one of the same level replaces it
+WAITING_LONG = 3  # if more messages are queued, older ones are skipped; the log has them all
 WAITING_MAX = 20
 
 
 class Notices:
-    """Messages for the message line. One is shown at a time, and news does not hide a problem. Times are monotonic."""
+    """The queue of messages for the message line, which shows one at a time.
+
+    A warning or error is not replaced right away by a less severe message. Times are monotonic.
+    """
 
     def __init__(self) -> None:
         self._shown: Noted | None = None
@@ -130,12 +134,12 @@ class Notices:
 
     @property
     def waiting(self) -> bool:
-        """Are there messages that were not shown yet?"""
+        """True if any message is queued and has not been shown yet."""
         return bool(self._waiting)
 
-    def take(self, news: Iterable[Noted], now: float) -> bool:
-        """Add messages, and show the next one if it is time. True if the line changes."""
-        self._waiting.extend(news)
+    def take(self, messages: Iterable[Noted], now: float) -> bool:
+        """Queue `messages` and show the next one if it is due. Return whether the message line changed."""
+        self._waiting.extend(messages)
         shown = False
         while self._waiting and not self._must_wait(self._waiting[0], now):
             self.show(self._waiting.popleft(), now)
@@ -145,73 +149,79 @@ class Notices:
     def _must_wait(self, notice: Noted, now: float) -> bool:
         if self._shown is None:
             return False
-        graver = LEVELS.index(notice.level) - LEVELS.index(self._shown.level)
-        if graver == 0:
+        severity_change = LEVELS.index(notice.level) - LEVELS.index(self._shown.level)
+        if severity_change == 0:
             least = NOTICE_EACH_S if len(self._waiting) <= WAITING_LONG else 0.0
         else:
-            least = 0.0 if graver > 0 else NOTICE_LEAST_S
+            least = 0.0 if severity_change > 0 else NOTICE_LEAST_S
         return now < self._until - NOTICE_S + least
 
     def show(self, notice: Noted, now: float) -> None:
-        """Show a message at once, because the user asked for it."""
+        """Show a message immediately, bypassing the queue. Used for direct responses to the user's input."""
         self._shown, self._until = notice, now + NOTICE_S
 
     def at(self, now: float) -> Noted | None:
-        """The message to show now, or None."""
+        """Return the message to show at the time `now`, or None if the last one has expired."""
         return self._shown if now < self._until else None
 
 
 STEPS = (
     "Press s and enter twice to store pictures, or drop your own.",
-    "Press K, then k: this node dies while it stores.",
+    "Press K, then k: this node is killed during the upload.",
     "Press a, then enter: a new node takes its place.",
-    "Watch it heal",
+    "Watch the repair",
     "Press S: the dead node comes back with its copies.",
-    "Nothing was lost. Next: 4 Keys has your files, ? all keys.",
+    "Nothing was lost. Next: 4 lists your files, ? all shortcuts.",
 )
-_OF_NODES = range(2, 6)  # steps with keys of the first two views
-_HEALS = 4
+_NODE_STEPS = range(2, 6)  # steps whose shortcuts work only in the Cluster and Nodes views
+_REPAIR_STEP = 4
 
 
 class Guide(msgspec.Struct, frozen=True):
-    """The first minute with a local cluster: `step` counts from 1 and is 0 when all are done.
+    """The user's progress in the first-minute guide, a tutorial on a local cluster.
 
-    Steps are done by key, command or another dashboard, or were not needed: with a fourth node, none has to be added.
+    `step` counts from 1 and is 0 when the guide is finished. A step is complete once the cluster is in the expected
+    state, whether through a shortcut, a command or another dashboard. It may also be unnecessary: with a fourth node,
+    none has to be added.
     """
 
     step: int = 1
 
-    def follow(self, picture: ViewModel, *, stores: bool, left: bool) -> Guide:
-        """`stores`: something was stored here, or is about to be. `left`: the user went on to other things."""
-        rows = [row for row in node_rows(picture.view) if row.local]
+    def follow(self, view_model: ViewModel, *, stores: bool, left: bool) -> Guide:
+        """Return the guide at its next step if the current step is complete, otherwise unchanged.
+
+        `stores` is true if the user has started an upload in this dashboard. `left` is true if the user has moved on to
+        another feature, which completes the last step.
+        """
+        rows = [row for row in node_rows(view_model.view) if row.local]
         up = sum(row.state is NodeState.UP for row in rows)
-        incidents = picture.timeline.incidents
+        incidents = view_model.timeline.incidents
         done = (
             stores,
             any(row.state in GONE for row in rows),
-            up >= min(picture.copies_wanted, len(rows)),
+            up >= min(view_model.copies_wanted, len(rows)),
             bool(incidents) and not incidents[-1].open,
             up == len(rows),
             left,
         )
         return Guide((self.step + 1) % (len(STEPS) + 1)) if done[self.step - 1] else self
 
-    def line(self, picture: ViewModel, view: str) -> Cell:
-        """What to do next, while `view` is on screen."""
+    def line(self, view_model: ViewModel, view: str) -> Cell:
+        """Render the instruction for the guide's current step, given that `view` is on screen."""
         text = STEPS[self.step - 1]
-        if making(picture.view) or any(row.state is NodeState.STARTING for row in node_rows(picture.view)):
+        if making(view_model.view) or any(row.state is NodeState.STARTING for row in node_rows(view_model.view)):
             text = "One moment: nodes are starting."
-        elif self.step in _OF_NODES and view not in ("cluster", "nodes"):
-            text = "Press 1: the nodes are there."
-        elif self.step == _HEALS and picture.view.freshest is not None:
-            report = picture.view.freshest.report
-            lacking = fmt.plural(report.under_chunks, "piece lacks", "pieces lack")
+        elif self.step in _NODE_STEPS and view not in ("cluster", "nodes"):
+            text = "Press 1 to see the nodes."
+        elif self.step == _REPAIR_STEP and view_model.view.freshest is not None:
+            report = view_model.view.freshest.report
+            lacking = fmt.plural(report.under_chunks, "chunk lacks", "chunks lack")
             text += f": {lacking} a copy, {fmt.count(report.absent_chunks + report.lost_chunks)} are unreadable."
         return ((f" First minute {self.step}/{len(STEPS)} ", "accent"), (f" {text}", "strong"))
 
 
 _SPACE_BAR = 10
-# By level: the glyph, its tone, the text's tone.
+# For each log level: the name of the glyph, the glyph's tone and the text's tone.
 _NOTICES: dict[Level, tuple[str, Tone, Tone]] = {
     Level.INFO: ("done", "good", ""),
     Level.WARNING: ("attention", "warn", "warn"),
@@ -219,51 +229,56 @@ _NOTICES: dict[Level, tuple[str, Tone, Tone]] = {
 }
 
 
-def status_lines(picture: ViewModel, width: int, *, graph: bool = False) -> list[Cell]:
-    """The panel beside the node table. With `graph`, the throughput has its own panel."""
-    view = picture.view
+def status_lines(view_model: ViewModel, width: int, *, graph: bool = False) -> list[Cell]:
+    """Render the Health panel next to the node table. If `graph` is true, omit the throughput, which has its own
+    panel.
+    """
+    view = view_model.view
     newest = view.freshest
     quiet: Tone = "" if view.connection is Connection.LIVE else "dim"
     if newest is None:
-        said = brief(view, "Figures") or [cell("Known as soon as a node answers.", "dim")]
-        return [part for line in said for part in wrap_cell(line, width)]
+        note = brief(view, "Details") or [cell("Shown as soon as a node answers.", "dim")]
+        return [part for line in note for part in wrap_cell(line, width)]
     report = newest.report
     lines: list[Cell] = []
-    more = picture.glyphs.ellipsis
-    if report.reasons and _starts(picture):
+    more = view_model.glyphs.ellipsis
+    if report.reasons and _is_starting(view_model):
         lines.append(cell("Nodes are starting.", quiet))
     elif report.reasons:
         for reason, most in zip(report.reasons, (3, 2, 2), strict=False):
             lines += [cell(text, quiet or "warn") for text in fmt.wrap_to(reason, width, most, more)]
     else:
-        lines.append(_copies_in_words(picture, report, quiet))
+        lines.append(_copies_summary(view_model, report, quiet))
     lines.append(())
-    lines += histogram(report, picture.glyphs, quiet, picture.way) or _histogram(picture, report.copies, quiet)
-    lines += repair_lines(report, picture.glyphs)
-    if picture.incident is not None:
-        lines += [part for line in outlook(picture) for part in wrap_cell(line, width)]
+    lines += histogram(report, view_model.glyphs, quiet, view_model.way) or _histogram(view_model, report.copies, quiet)
+    lines += repair_lines(report, view_model.glyphs)
+    if view_model.incident is not None:
+        lines += [part for line in outlook(view_model) for part in wrap_cell(line, width)]
     lines.append(())
     held, capacity = space_of(report)
     if capacity > 0:
-        used: Cell = charts.bar(held / capacity, _SPACE_BAR, picture.glyphs, quiet or "accent")
+        used: Cell = charts.bar(held / capacity, _SPACE_BAR, view_model.glyphs, quiet or "accent")
         lines.append((("used      ", "dim"), *used, (f" {fmt.size(held)} / {fmt.size(capacity)}", quiet)))
     if not graph:
-        lines += _throughput(picture, width, quiet)
-    held_up = (*paused_words(view), *ban_words(view))
-    lines += [cell(text, "warn") for said in held_up for text in fmt.wrap_to(said, width, 2, more)]
+        lines += _throughput(view_model, width, quiet)
+    restrictions = (*paused_words(view), *ban_words(view))
+    lines += [cell(text, "warn") for note in restrictions for text in fmt.wrap_to(note, width, 2, more)]
     if report.damaged:
-        lines.append(cell(f"{fmt.plural(report.damaged, 'damaged copy', 'damaged copies')} set aside", "warn"))
-    if picture.guided:  # vaults and the sheet come after the first minute
+        lines.append(cell(f"{fmt.plural(report.damaged, 'damaged copy', 'damaged copies')} quarantined", "warn"))
+    if view_model.guided:  # advice on vaults and the recovery sheet waits until the guide is finished
         return lines
-    lines += [cell(text, "dim") for text in fmt.wrap_to(_vaults_in_words(report), width, 2, more)]
+    lines += [cell(text, "dim") for text in fmt.wrap_to(_vault_summary(report), width, 2, more)]
     if not report.recovery_confirmed:
-        key = " (E)" if picture.changeable else ""
+        key = " (E)" if view_model.changeable else ""
         lines += [cell(text, "warn") for text in fmt.wrap(f"Keep the recovery sheet safe{key}.", width)]
     return lines
 
 
-def _vaults_in_words(report: NodeStatus) -> str:
-    """What is left after a fire; empty if that is not known. The `status` command says more."""
+def _vault_summary(report: NodeStatus) -> str:
+    """Return a sentence on whether the vaults alone could restore the cluster, or "" if that is unknown.
+
+    `dfs-core status` gives the details.
+    """
     vaults = report.vaults
     if not vaults.text or (vaults.vaults and vaults.missing_chunks < 0):
         return ""
@@ -272,99 +287,107 @@ def _vaults_in_words(report: NodeStatus) -> str:
     answer = vaults.text.partition("; ")[0]
     if vaults.restorable:
         return f"Vaults alone can restore {answer.removeprefix('yes, ')}"
-    return f"Vaults alone cannot restore all yet: {answer.removeprefix('no: ')}"
+    return f"Vaults alone cannot restore everything yet: {answer.removeprefix('no: ')}"
 
 
-def _copies_in_words(picture: ViewModel, report: NodeStatus, quiet: Tone) -> Cell:
-    """By keys; by chunks, which the leader always counts, if there are too many keys."""
-    counts, wanted = picture.keys.by_copies, report.copies
-    if picture.wanted.chosen and report.copies_found:
-        short = report.under_chunks
-        said = (
-            f"{fmt.plural(short, 'chunk')} short of copies." if short else "Every file has as many copies as it wants."
+def _copies_summary(view_model: ViewModel, report: NodeStatus, quiet: Tone) -> Cell:
+    """Render a sentence on how many keys are under-replicated.
+
+    It counts chunks instead, which the leader always tracks, if there are too many keys to count or some folders have
+    their own number of copies.
+    """
+    counts, wanted = view_model.keys.by_copies, report.copies
+    if view_model.wanted.chosen and report.copies_found:
+        under_replicated = report.under_chunks
+        text = (
+            f"{fmt.plural(under_replicated, 'chunk')} under-replicated."
+            if under_replicated
+            else "Every file has its target number of copies."
         )
-        return cell(said, (quiet or "warn") if short else quiet)
+        return cell(text, (quiet or "warn") if under_replicated else quiet)
     fewer = sum(number for copies, number in counts.items() if 0 <= copies < wanted)
     if fewer:
         verb = "has" if fewer == 1 else "have"
         return cell(f"{fmt.plural(fewer, 'key')} {verb} fewer than {wanted} copies.", quiet or "warn")
     if not counts:
-        return cell("Loading keys ..." if picture.keys.loading else "Nothing is stored yet.", quiet)
+        return cell("Loading keys ..." if view_model.keys.loading else "Nothing is stored yet.", quiet)
     if counts.get(-1) and not report.copies_found:
         return cell("Copies are being counted.", quiet)
     if counts.get(-1):
         fewer = sum(report.copies_found[:wanted])
         verb = "has" if fewer == 1 else "have"
-        said = f"{fmt.plural(fewer, 'chunk')} {verb} fewer than" if fewer else "Every chunk has"
-        return cell(f"{said} {wanted} copies.", (quiet or "warn") if fewer else quiet)
+        text = f"{fmt.plural(fewer, 'chunk')} {verb} fewer than" if fewer else "Every chunk has"
+        return cell(f"{text} {wanted} copies.", (quiet or "warn") if fewer else quiet)
     return cell(f"Every key has {wanted} copies.", quiet)
 
 
-def _histogram(picture: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
-    """By keys, while the leader has not counted the chunks."""
-    known = {copies: count for copies, count in picture.keys.by_copies.items() if copies >= 0}
+def _histogram(view_model: ViewModel, wanted: int, quiet: Tone) -> list[Cell]:
+    """Render a histogram of keys by number of copies, for use until the leader has counted the chunks."""
+    known = {copies: count for copies, count in view_model.keys.by_copies.items() if copies >= 0}
     counts = {copies: count for copies, count in known.items() if copies < wanted}
     counts[wanted] = sum(count for copies, count in known.items() if copies >= wanted)
-    glyphs, unknown = picture.glyphs, picture.keys.by_copies.get(-1, 0)
-    lines = bars(counts, wanted, "key", glyphs, quiet, lambda number: picture.way(("keys", number)), unknown=unknown)
+    glyphs, unknown = view_model.glyphs, view_model.keys.by_copies.get(-1, 0)
+    lines = bars(counts, wanted, "key", glyphs, quiet, lambda number: view_model.way(("keys", number)), unknown=unknown)
     dots = f"{glyphs.dot:<{BAR}}"
     return [*lines, (("unknown   ", "dim"), (dots, "dim"), (f" {fmt.count(unknown)}", "dim"))] if unknown else lines
 
 
 def space_of(report: NodeStatus) -> tuple[int, int]:
-    """The bytes that all nodes hold and offer, each disk counted once."""
+    """Return the cluster's used bytes and its capacity in bytes. A disk that nodes share counts once in the
+    capacity.
+    """
     peers = [peer for peer in report.peers if peer.capacity > 0 and peer.member_state == "joined"]
     if not peers:
         return report.bytes, report.capacity
-    offered_bytes = report.room.offered_bytes or sum(peer.capacity for peer in peers)  # an older node does not tell
+    offered_bytes = report.room.offered_bytes or sum(peer.capacity for peer in peers)  # older nodes report none
     return sum(max(peer.bytes, 0) for peer in peers), offered_bytes
 
 
-def _throughput(picture: ViewModel, width: int, quiet: Tone) -> list[Cell]:
-    glyphs = picture.glyphs
+def _throughput(view_model: ViewModel, width: int, quiet: Tone) -> list[Cell]:
+    glyphs = view_model.glyphs
     lines: list[Cell] = []
-    room = max(min(width - 16, 60), 8)
+    available = max(min(width - 16, 60), 8)
     for sign, values in (
-        (glyphs.store, [sample.store for sample in picture.samples]),
-        (glyphs.retrieve, [sample.retrieve for sample in picture.samples]),
+        (glyphs.store, [sample.store for sample in view_model.samples]),
+        (glyphs.retrieve, [sample.retrieve for sample in view_model.samples]),
     ):
         now = values[-1] if values else 0.0
         tone: Tone = "accent" if any(values) and not quiet else "dim"
-        drawn: list[Span] = [(f"{sign} ", "dim"), (charts.sparks(values, room, glyphs), tone)]
+        drawn: list[Span] = [(f"{sign} ", "dim"), (charts.sparks(values, available, glyphs), tone)]
         drawn.append((f" {fmt.rate(now)}", quiet))
         lines.append(tuple(drawn))
     return lines
 
 
-def banner(picture: ViewModel) -> Cell:
-    """What is wrong with the connection, the age of the data, and the next try; empty if all is well."""
-    view = picture.view
+def banner(view_model: ViewModel) -> Cell:
+    """Render the warning about a lost, failed or stopped cluster for the message line. Empty if there is no problem."""
+    view = view_model.view
     match view.connection:
         case Connection.LIVE | Connection.OPENING:
             return ()
         case Connection.STOPPED:
-            starts = "  S starts the selected one." if picture.changeable else ""
-            return ((f"{picture.glyphs.stopped} All nodes are stopped.", "warn"), (starts, ""))
+            starts = "  S starts the selected one." if view_model.changeable else ""
+            return ((f"{view_model.glyphs.stopped} All nodes are stopped.", "warn"), (starts, ""))
         case Connection.FAILED:
-            return ((f"{picture.glyphs.down} {fmt.printable(view.failure)}", "bad"),)
+            return ((f"{view_model.glyphs.down} {fmt.printable(view.failure)}", "bad"),)
         case Connection.LOST:
             link = view.next_try()
             if link is None:
-                return ((f"{picture.glyphs.attention} No node answers.", "warn"),)
-            waits = max(link.retry_at - picture.now, 0.0)
+                return ((f"{view_model.glyphs.attention} No node answers.", "warn"),)
+            waits = max(link.retry_at - view_model.now, 0.0)
             when = f"trying again in {fmt.age(waits + 0.999)}" if waits > 0 else "trying again now"
             when = "given up" if link.retry_at < 0 else when
             key = "r" if view.attached else "ctrl+r"
             key = f" ({key}: now)" if waits > 0 else " (r: try again)" if link.retry_at < 0 else ""
             if link.denied:
-                said = f"{picture.glyphs.down} Refused: ask for 'dfs-core invite --role operator'; {when}{key}:"
-                return ((said, "bad"), (f" {fmt.printable(link.reason)}", ""))
-            said = f"{picture.glyphs.attention} No answer, {when}{key}:"
-            return ((said, "warn"), (f" {fmt.printable(link.reason)}", ""))
+                text = f"{view_model.glyphs.down} Refused: ask for 'dfs-core invite --role operator'; {when}{key}:"
+                return ((text, "bad"), (f" {fmt.printable(link.reason)}", ""))
+            text = f"{view_model.glyphs.attention} No answer, {when}{key}:"
+            return ((text, "warn"), (f" {fmt.printable(link.reason)}", ""))
 
 
 def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
-    """The message line when there is nothing to say. `storing`: the key s stores in this view."""
+    """Return the hint for the message line when it has no message. `storing` is true if s uploads in this view."""
     if read_only:
         return "Nothing can be changed: opened with --read-only or --replay."
     if connection is not Connection.LIVE:
@@ -372,9 +395,9 @@ def idle_text(connection: Connection, *, storing: bool, read_only: bool) -> str:
     return f"Drop a file or a folder on this window to store it{', or press s' if storing else ''}."
 
 
-def partial(picture: ViewModel) -> Cell:
-    """Which nodes do not answer while others do; empty if all do, or are stopped on purpose."""
-    view = picture.view
+def partial(view_model: ViewModel) -> Cell:
+    """Render a warning that names the unreachable nodes while others respond. Nodes stopped on purpose are ignored."""
+    view = view_model.view
     if view.connection is not Connection.LIVE:
         return ()
     rows = node_rows(view)
@@ -383,11 +406,13 @@ def partial(picture: ViewModel) -> Cell:
         return ()
     verb = "does" if len(silent) == 1 else "do"
     named = ", ".join(silent[:4]) + (f" and {len(silent) - 4} more" if len(silent) > 4 else "")
-    said = f"{picture.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
-    return ((said, "warn"), ("  2 says why.", "dim"))
+    text = (
+        f"{view_model.glyphs.attention} {len(silent)} of {len(rows)} nodes {verb} not answer: {fmt.printable(named)}."
+    )
+    return ((text, "warn"), ("  Press 2 for details.", "dim"))
 
 
 def notice_line(notice: Noted, glyphs: Glyphs) -> Cell:
-    """A message with its glyph."""
+    """Render a message for the message line, with the glyph and colour of its level."""
     sign, sign_tone, tone = _NOTICES[notice.level]
     return ((f" {getattr(glyphs, sign)} ", sign_tone), (fmt.printable(notice.text), tone))

@@ -1,6 +1,6 @@
-"""All keys, from the key table, those of the view on screen first; and what the signs on screen mean.
+"""The help dialog: all key bindings, those of the current view first, and a legend of the symbols on screen.
 
-Enter carries out the selected line, / filters by words.
+Enter runs the selected action, and / filters the list by words.
 """
 
 from __future__ import annotations
@@ -20,21 +20,23 @@ _COLUMNS = (Column("key", "KEY", 18), Column("label", "", 12, priority=1), Colum
 
 
 def signs(glyphs: Glyphs) -> tuple[tuple[str, str], ...]:
-    """Signs that no word beside them explains."""
+    """Return the legend: each symbol that appears on screen without a label, and its meaning."""
     return (
-        (glyphs.leader, "this node leads: it orders all changes"),
-        (f"{glyphs.rose} {glyphs.fell}", "beside a number: it has just grown or shrunk"),
-        ("x3", "beside the size of all files: how many copies of each are kept"),
+        (glyphs.leader, "this node leads the cluster: it orders all changes"),
+        (f"{glyphs.rose} {glyphs.fell}", "the number next to it just rose or fell"),
+        ("x3", "after the total size: the number of copies of each file"),
         (f"{glyphs.copy}{glyphs.copy}{glyphs.no_copy}", "copies of a file: two exist, one is missing"),
         (
             f"{glyphs.full} {glyphs.safe} {glyphs.sent}",
-            "parts of a file being stored: with all copies, safe, only sent",
+            "parts of an upload: all copies made, durable, only sent",
         ),
     )
 
 
 class HelpDialog(ListDialog[str]):
-    """Returns the chosen action. Actions of other views are dimmed."""
+    """The dialog that lists the key bindings. Its result is the chosen action's id. Actions of other views are
+    dimmed.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("question_mark,f1,q", "leave", show=False),
@@ -44,8 +46,8 @@ class HelpDialog(ListDialog[str]):
 
     def __init__(self, table: KeyTable, view: str, glyphs: Glyphs) -> None:
         self._filter = Field(id="help-filter", compact=True, placeholder="words")
-        said = "enter runs it, / filters, esc closes"
-        super().__init__("Keys", VirtualTable("help", _COLUMNS), glyphs, above=self._filter, keys=said)
+        hint = "enter runs it, / filters, esc closes"
+        super().__init__("Key bindings", VirtualTable("help", _COLUMNS), glyphs, above=self._filter, keys=hint)
         self._keys, self._view, self._signs = table, view, signs(glyphs)
         self.table.set_rows(self._ids(), self._cells)
 
@@ -55,26 +57,32 @@ class HelpDialog(ListDialog[str]):
         return key == "slash"
 
     def action_filter(self) -> None:
-        """Filter the lines: all words must occur."""
+        """Show and focus the filter field. A line matches if it contains all of the typed words."""
         self._filter.display = True
         self.set_focus(self._filter)
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
         words = event.value.casefold().split()
-        kept = [row for row in self._ids() if all(word in self._said(row) for word in words)] if words else self._ids()
-        self.table.set_rows(kept, self._cells, empty=[cell("No key matches.", "dim")])
+        kept = (
+            [row for row in self._ids() if all(word in self._searchable_text(row) for word in words)]
+            if words
+            else self._ids()
+        )
+        self.table.set_rows(kept, self._cells, empty=[cell("No key binding matches.", "dim")])
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
         self.table.focus()
 
-    def _said(self, row: str) -> str:
-        """The text of a row; headings have none."""
+    def _searchable_text(self, row: str) -> str:
+        """Return the lower-case text of a row for the filter to search, or "" for a heading."""
         return "" if row.startswith("group ") else " ".join(map(text_of, self._cells(row).values())).casefold()
 
     def _ids(self) -> list[str]:
-        """The actions of this view as in its footer, then all others by group."""
+        """Return the row ids: the current view's actions in footer order, all others by group, navigation, then
+        symbols.
+        """
         here = [action for action in self._keys.actions if action.views and in_view(action, self._view)]
         shown = [action for action in self._keys.hints(self._view) if action in here]
         first = dict.fromkeys(action.id for action in (*shown, *here))
@@ -83,7 +91,7 @@ class HelpDialog(ListDialog[str]):
             others = [action.id for action in self._keys.actions if action.group == group and action.id not in first]
             ids += [f"group {group}", *others] if others else []
         ids += ["group Moving", *(f"move {number}" for number in range(len(MOVES)))]
-        return [*ids, "group Signs", *(f"sign {number}" for number in range(len(self._signs)))]
+        return [*ids, "group Symbols", *(f"sign {number}" for number in range(len(self._signs)))]
 
     def _cells(self, row: str) -> Row:
         kind, _, rest = row.partition(" ")

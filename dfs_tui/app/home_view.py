@@ -1,4 +1,8 @@
-"""1 Cluster: nodes, health, transfers and events; while the cluster heals, the recovery board."""
+"""The Cluster view (shortcut 1), the home screen: nodes, health, transfers and events.
+
+While the cluster recovers from the loss of a node, the view becomes the recovery board, which shows the incident's
+timeline and the under-replicated keys.
+"""
 
 from __future__ import annotations
 
@@ -29,11 +33,11 @@ from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import BoxTitles, Lines
 
 LOG_LINES = 50
-_MARGIN = 3  # cells beside the load below the nodes
+_MARGIN = 3  # margin, in cells, on each side of the load lines below the node table
 
 
 class ClusterPane(Pane):
-    """The home screen."""
+    """The pane of the Cluster view, which is the dashboard's home screen."""
 
     view = "cluster"
     lists_nodes = True
@@ -43,7 +47,7 @@ class ClusterPane(Pane):
         self.status = Lines("status", classes="panel")
         self.heal = Lines("heal")
         self.load = Lines("load", classes="panel")
-        self.brief_load = Lines("load-brief")  # where there is no room for the panel
+        self.brief_load = Lines("load-brief")  # used when the screen is too small for the load panel
         self.graph = Lines("graph", classes="panel")
         self.transfers = VirtualTable("home-transfers", TRANSFER_COLUMNS, follow="start", sorts="rows", noun="transfer")
         self.weak = VirtualTable("home-weak", WEAK_COLUMNS, sorts="rows", noun="key")
@@ -71,102 +75,108 @@ class ClusterPane(Pane):
     def selected_transfer(self) -> str:
         return self.transfers.cursor_id if self.transfers.has_focus else ""
 
-    def show(self, picture: ViewModel) -> None:
-        self._show_nodes(picture)
+    def show(self, view_model: ViewModel) -> None:
+        self._show_nodes(view_model)
         graph = bool(self.graph.size.width)
-        said = status_lines(picture, self.status.size.width, graph=graph) if self.status.size.width else []
+        lines = status_lines(view_model, self.status.size.width, graph=graph) if self.status.size.width else []
         self.status.set_title("Health")
-        self.status.set_lines(said)
-        self._share_height(picture, len(said) + 2 if said else 0)
-        self._show_healing(picture)
+        self.status.set_lines(lines)
+        self._share_height(view_model, len(lines) + 2 if lines else 0)
+        self._show_repair(view_model)
         if self.load.size.width:
-            self._show_load(picture)
+            self._show_load(view_model)
         if graph:
-            self._show_graph(picture)
-        self._show_transfers(picture)
-        incident = picture.incident
+            self._show_graph(view_model)
+        self._show_transfers(view_model)
+        incident = view_model.incident
         if incident is not None:
-            self._show_incident(picture, incident)
+            self._show_incident(view_model, incident)
         else:
-            self._show_events(picture)
+            self._show_events(view_model)
 
-    def _share_height(self, picture: ViewModel, beside: int) -> None:
-        """Give the upper part the lines it needs, but at most half of the pane. Below the nodes is their load, where it
-        has no panel of its own. `beside`: what the status needs.
+    def _share_height(self, view_model: ViewModel, status_height: int) -> None:
+        """Set the height of the upper part of the pane to what its content needs, but at most half of the pane.
+
+        If the load has no panel of its own and there is space, it is shown below the node table. `status_height` is the
+        number of lines that the Health panel needs.
         """
         half, table = self.size.height // 2, self.table.lines_wanted + 2
         load: Sequence[Cell] = ()
         if self.screen.has_class("-high") and not self.screen.has_class("-narrow") and table + BRIEF_LINES <= half:
-            rows, width = node_rows(picture.view), self.table.outer_size.width - 2 * _MARGIN
-            load = brief_load_lines(rows, picture.traffic.load, picture.now, width, picture.glyphs)
-        self.query_one("#top").styles.height = max(min(max(table + len(load), beside), half), 6)
+            rows, width = node_rows(view_model.view), self.table.outer_size.width - 2 * _MARGIN
+            load = brief_load_lines(rows, view_model.traffic.load, view_model.now, width, view_model.glyphs)
+        self.query_one("#top").styles.height = max(min(max(table + len(load), status_height), half), 6)
         self.brief_load.set_class(bool(load), "-on")
         self.brief_load.set_lines(load)
 
-    def _show_nodes(self, picture: ViewModel) -> None:
-        rows, marked = list_nodes(self, picture, NODE_COLUMNS)
+    def _show_nodes(self, view_model: ViewModel) -> None:
+        rows, marked = list_nodes(self, view_model, NODE_COLUMNS)
         here = sum(row.local and row.wish is None for row in rows.values())
-        full = "" if self.load.size.width else limits(node_rows(picture.view))
+        full = "" if self.load.size.width else limits(node_rows(view_model.view))
         self.table.set_title("Nodes", marked or full or (f"{here} on this machine" if here else ""))
 
-    def _show_load(self, picture: ViewModel) -> None:
-        rows = node_rows(picture.view)
+    def _show_load(self, view_model: ViewModel) -> None:
+        rows = node_rows(view_model.view)
         self.load.set_title("Load", limits(rows))
         width, height = self.load.size.width, height_for(rows, self.size.height * 2 // 5)
         self.load.styles.height = height + 2
-        self.load.set_lines(load_lines(rows, picture.traffic.load, picture.now, width, height, picture.glyphs))
+        self.load.set_lines(load_lines(rows, view_model.traffic.load, view_model.now, width, height, view_model.glyphs))
 
-    def _show_healing(self, picture: ViewModel) -> None:
-        """Show repair progress, and what limits it, in one line each, where there is no status panel."""
-        newest = picture.view.freshest
+    def _show_repair(self, view_model: ViewModel) -> None:
+        """Show repair progress and its outlook in a few lines if the Health panel is hidden, and list the keys at
+        risk.
+        """
+        newest = view_model.view.freshest
         lines: list[Cell] = []
         if newest is not None and not self.status.size.width:
-            line = heal_line(newest.report, picture.glyphs)
+            line = heal_line(newest.report, view_model.glyphs)
             lines = [line] if line else []
-            if picture.incident is not None:
-                lines += outlook(picture)
+            if view_model.incident is not None:
+                lines += outlook(view_model)
         self.heal.set_class(bool(lines), "-on")
         self.heal.styles.height = len(lines) or 1
         self.heal.set_lines([((" ", ""), *line) for line in lines])
-        shown = picture.incident is not None and list_weak(self.weak, self._weakest, picture)
+        shown = view_model.incident is not None and list_weak(self.weak, self._weakest, view_model)
         self.weak.set_class(shown, "-on")
 
-    def _show_graph(self, picture: ViewModel) -> None:
-        healing, samples = picture.incident is not None, list(picture.samples)
-        up = [sample.store + sample.retrieve if healing else sample.store for sample in samples]
-        down = [sample.repair if healing else sample.retrieve for sample in samples]
-        names = ("clients", "repair") if healing else ("stored", "retrieved")
+    def _show_graph(self, view_model: ViewModel) -> None:
+        repairing, samples = view_model.incident is not None, list(view_model.samples)
+        up = [sample.store + sample.retrieve if repairing else sample.store for sample in samples]
+        down = [sample.repair if repairing else sample.retrieve for sample in samples]
+        names = ("clients", "repair") if repairing else ("stored", "retrieved")
         rates = [fmt.rate(values[-1]) if values else "" for values in (up, down)]
-        glyphs = picture.glyphs
-        signs = (glyphs.store, glyphs.repair if healing else glyphs.retrieve)
-        said = "   ".join(f"{sign} {name} {rate}" for sign, name, rate in zip(signs, names, rates, strict=True))
-        self.graph.set_title(f"Throughput  {said}")
-        tones: tuple[Tone, Tone] = ("accent", "warn" if healing else "good")
+        glyphs = view_model.glyphs
+        signs = (glyphs.store, glyphs.repair if repairing else glyphs.retrieve)
+        title = "   ".join(f"{sign} {name} {rate}" for sign, name, rate in zip(signs, names, rates, strict=True))
+        self.graph.set_title(f"Throughput  {title}")
+        tones: tuple[Tone, Tone] = ("accent", "warn" if repairing else "good")
         self.graph.set_lines(graph_lines(up, down, *self.graph.size, glyphs, tones))
 
-    def _show_transfers(self, picture: ViewModel) -> None:
-        summary = summarise(picture.transfers.values(), picture.now)
-        said = [*counts(summary), *what_is_left(summary)]
-        self.transfers.set_title("Transfers", f" {picture.glyphs.dot} ".join(said))
-        shown = recent(picture.transfers.values(), picture.now)
-        empty = brief(picture.view, "Transfers") or transfers_empty(picture)
-        list_transfers(self.transfers, picture, shown, empty)
+    def _show_transfers(self, view_model: ViewModel) -> None:
+        summary = summarise(view_model.transfers.values(), view_model.now)
+        parts = [*counts(summary), *what_is_left(summary)]
+        self.transfers.set_title("Transfers", f" {view_model.glyphs.dot} ".join(parts))
+        shown = recent(view_model.transfers.values(), view_model.now)
+        empty = brief(view_model.view, "Transfers") or transfers_empty(view_model)
+        list_transfers(self.transfers, view_model, shown, empty)
 
-    def _show_events(self, picture: ViewModel) -> None:
-        lines = picture.log.latest(LOG_LINES)
+    def _show_events(self, view_model: ViewModel) -> None:
+        lines = view_model.log.latest(LOG_LINES)
         by_id = {line.id: line for line in lines}
         self.events.set_columns(HOME_LOG_COLUMNS)
         self.events.set_title("Events")
         self.events.set_rows(
             list(by_id),
-            lambda name: home_log_cells(by_id[name], picture.glyphs),
-            empty=brief(picture.view, "Lines") or log_empty(picture),
+            lambda name: home_log_cells(by_id[name], view_model.glyphs),
+            empty=brief(view_model.view, "Lines") or log_empty(view_model),
         )
 
-    def _show_incident(self, picture: ViewModel, incident: Incident) -> None:
+    def _show_incident(self, view_model: ViewModel, incident: Incident) -> None:
         moments = {moment.id: moment for moment in reversed(incident.moments)}
-        end = incident.healed_at or picture.now
-        said = f"{'healed in' if incident.healed_at else 'for'} {fmt.duration(end - incident.begun_at)}"
+        end = incident.healed_at or view_model.now
+        duration = f"{'repaired in' if incident.healed_at else 'for'} {fmt.duration(end - incident.begun_at)}"
         self.events.set_columns(TIMELINE_COLUMNS)
-        self.events.set_title(f"Recovery: {fmt.printable(incident.title)}", f"{said}, t shows more")
-        self.events.set_rows(list(moments), lambda name: incident_step_cells(incident, moments[name], picture.glyphs))
+        self.events.set_title(f"Recovery: {fmt.printable(incident.title)}", f"{duration}, t shows more")
+        self.events.set_rows(
+            list(moments), lambda name: incident_step_cells(incident, moments[name], view_model.glyphs)
+        )

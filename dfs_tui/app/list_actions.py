@@ -1,4 +1,4 @@
-"""Marking, filtering, sorting and copying rows of lists."""
+"""Actions that all tables share: marking, filtering, sorting and copying rows."""
 
 from __future__ import annotations
 
@@ -35,11 +35,13 @@ _COLUMNS = {
     "age": "newest first",
 }
 _KEY_EXAMPLE = "words   !without   ~fzy   size>1g   copies<3   age<1d   node:n3"
-_OWN = "-"  # no column has this name
+_DEFAULT_ORDER = "-"  # menu id for the default order; no column has this name
 
 
 class Lists(Controller):
-    """Each list has its own marks and filter."""
+    """The controller for marking, filtering, sorting and copying table rows. Each table has its own marks and
+    filter.
+    """
 
     def prepare(self) -> None:
         self._filtered: VirtualTable | None = None  # the table whose filter is being typed
@@ -47,9 +49,9 @@ class Lists(Controller):
     # -- marks
 
     def selected_rows(self) -> list[str]:
-        """The marked rows from top to bottom, else the row under the cursor.
+        """Return the ids of the marked rows from top to bottom, or the row under the cursor if none are marked.
 
-        Marked rows hidden by a filter come last.
+        Marked rows that a filter hides come last.
         """
         table, marks = self.app.pane.main_table(), self.bridge.row_marks[self.app.list_name]
         marked = [row for row in table.ids if row in marks]
@@ -57,20 +59,20 @@ class Lists(Controller):
         return marked or ([table.cursor_id] if table.cursor_id else [])
 
     def unmark(self) -> None:
-        """Remove the marks after an action on the marked rows."""
+        """Clear the marks and redraw. Call this after an action on the marked rows."""
         self.clear_marks()
         self.app.draw()
 
     def clear_marks(self) -> bool:
-        """End a range that was begun, else remove all marks. False if there was neither."""
+        """Cancel a range selection in progress, or else clear all marks. Returns False if there was neither."""
         marks = self.bridge.row_marks.get(self.app.list_name)
         return marks is not None and marks.clear()
 
     def _markable(self) -> bool:
-        """Does the focus have rows that can be marked? A table beside the main one has a cursor but no marks."""
+        """Return whether the focused table has a row to mark. Only the main table has marks; others show a warning."""
         table = self.app.pane.main_table()
         if isinstance(self.app.focused, VirtualTable) and self.app.focused is not table:
-            self.say(f"Marks are for {NOUNS[self.app.list_name]} here; tab goes from list to list.", Level.WARNING)
+            self.say(f"Only {NOUNS[self.app.list_name]} can be marked here; tab switches lists.", Level.WARNING)
             return False
         return bool(table.cursor_id)
 
@@ -99,16 +101,16 @@ class Lists(Controller):
     # -- filters
 
     def do_filter(self) -> None:
-        table = self._table_meant()
+        table = self._target_table()
         self._filtered = table
         field = self.app.main(FilterLine, "#filter")
         self.app.main(Container, "#message-row").add_class("-filtering")
         field.placeholder = _KEY_EXAMPLE if table.table == "keys" else example(table.columns if table.noun else ())
         field.value = self._filter_of(table)
-        self.app.main_screen.set_focus(field)  # at once, because the next letters belong to it
+        self.app.main_screen.set_focus(field)  # immediately, because the next keys are meant for the field
 
-    def _table_meant(self) -> VirtualTable:
-        """The table with the focus, else the main one."""
+    def _target_table(self) -> VirtualTable:
+        """Return the focused table if it can be filtered, otherwise the view's main table."""
         table = self.app.focused
         return table if isinstance(table, VirtualTable) and table.noun else self.app.pane.main_table()
 
@@ -118,18 +120,18 @@ class Lists(Controller):
         return texts.get(table.table, table.filter.text)
 
     def take_filter(self, text: str, *, closed: bool) -> None:
-        """Filter while the line is typed. `closed`: the field was left."""
+        """Apply the filter text as the user types it. If `closed` is true, give the focus back to the table."""
         table = self._filtered or self.app.pane.main_table()
         self.filter_by(text, table)
         if closed:
             table.focus()
 
     def end_filter_line(self) -> None:
-        """The field has lost the focus, so there is room for messages again."""
+        """Hide the filter field and show the message line in its place again."""
         self.app.main(Container, "#message-row").remove_class("-filtering")
 
     def filter_by(self, text: str, table: VirtualTable | None = None) -> None:
-        """Filter the rows of this table, else of the main one on screen."""
+        """Apply the filter `text` to `table`, which defaults to the main table of the current view."""
         table = table or self.app.pane.main_table()
         if table.table == "keys":
             self.app.keys.show(text)
@@ -142,14 +144,14 @@ class Lists(Controller):
         self.app.draw()
 
     def _filtered_tables(self) -> list[VirtualTable]:
-        """The filtered tables on screen, the one with the focus first."""
-        tables = dict.fromkeys((self._table_meant(), *self.app.pane.query(VirtualTable)))
+        """Return the tables of the current view that have a filter, the focused one first."""
+        tables = dict.fromkeys((self._target_table(), *self.app.pane.query(VirtualTable)))
         return [table for table in tables if self._filter_of(table)]
 
-    # -- order
+    # -- sorting
 
     def sort_by_heading(self, table: str, column: str) -> None:
-        """Sort keys after a click on a heading. Smaller tables sort themselves."""
+        """Sort the keys or local files after a click on a column heading. The other tables sort themselves."""
         if table in ("keys", MACHINE) and column in self._key_columns:
             self._after_sort(column)
         self.app.draw()
@@ -163,12 +165,14 @@ class Lists(Controller):
             ]
         else:
             columns = [column for column in self.app.pane.main_table().columns if column.title]
-            items = [Item(_OWN, "0", "as it is", "the table's own order")]
+            items = [Item(_DEFAULT_ORDER, "0", "Default", "the table's own order")]
             items += [
                 Item(column.name, str(number) if number < 10 else "", column.title)
                 for number, column in enumerate(columns, 1)
             ]
-        self.ask(MenuDialog("Sort by", items, self.glyphs, chosen=self._order.column or _OWN), self._after_sort)
+        self.ask(
+            MenuDialog("Sort by", items, self.glyphs, chosen=self._order.column or _DEFAULT_ORDER), self._after_sort
+        )
 
     def _after_sort(self, name: str) -> None:
         columns = self.app.pane.main_table().columns
@@ -178,7 +182,7 @@ class Lists(Controller):
             self.sort_keys(Order(name))
         else:
             numbers = any(column.name == name and column.align == "right" for column in columns)
-            self._sort(Ordering() if name == _OWN else Ordering(name, numbers))
+            self._sort(Ordering() if name == _DEFAULT_ORDER else Ordering(name, numbers))
 
     def do_reverse(self) -> None:
         self._sort(self._order.reversed_order())
@@ -192,14 +196,14 @@ class Lists(Controller):
 
     @property
     def _key_columns(self) -> Sequence[str]:
-        """The columns by which the keys on screen can be sorted, or the files of this machine."""
+        """The sortable columns of the active pane of the Keys view, which lists keys or local files."""
         if self.app.list_name == MACHINE:
             return SORTS
         return FOLDER_SORTS if self.bridge.folders.shown(self.bridge.listed) else COLUMNS
 
     @property
     def _order(self) -> Ordering:
-        """Of the main list on screen; that of keys is an `Order`."""
+        """The sort order of the current view's main table. In the Keys view it is an `Order`."""
         folders, index = self.bridge.folders, self.bridge.listed
         if self.app.view_name != "keys":
             return self.app.pane.main_table().ordering
@@ -208,7 +212,7 @@ class Lists(Controller):
         return folders.order if folders.shown(index) else index.order
 
     def sort_keys(self, order: Order) -> None:
-        """Sort the open folder, or the list of all keys. Each has its own order."""
+        """Sort the active list of the Keys view: local files, the open folder or all keys. Each keeps its own order."""
         folders, index = self.bridge.folders, self.bridge.listed
         if self.app.list_name == MACHINE:
             self.app.sides.sort(order)
@@ -219,7 +223,9 @@ class Lists(Controller):
         self.app.draw()
 
     def back_out(self) -> bool:
-        """Remove marks, else reset the width of the detail, else remove a filter. False if there was none of these."""
+        """Clear the marks, or else shrink an enlarged detail box, or else clear a filter. Returns False if none
+        applied.
+        """
         if self.clear_marks():
             self.app.draw()
         elif self.app.views.room > 0:
@@ -242,8 +248,8 @@ class Lists(Controller):
             self.bridge.log.show_node("")
             self.bridge.log.show_since(0.0, self.bridge.wall())
             self.app.draw()
-        elif self.app.view_name == "keys":  # the keys of Cluster do other things
-            self.say("This is the top of Keys; 1 shows the cluster.")
+        elif self.app.view_name == "keys":  # stay, because the same shortcuts do other things in the Cluster view
+            self.say("This is the top folder; 1 shows the cluster.")
         elif self.app.view_name != "cluster":
             self.app.enter("cluster")
 
@@ -256,21 +262,21 @@ class Lists(Controller):
         if self.app.view_name == "keys" and self.bridge.marks:
             self.copied("\n".join(self.app.keys.selected()))
             return
-        place = path_retrieved_to(self.app.pane.main_table().cursor_id, self.bridge.transfers)
-        items = items_of(self._copyable(), place)
+        local_path = path_retrieved_to(self.app.pane.main_table().cursor_id, self.bridge.transfers)
+        items = items_of(self._copyable(), local_path)
         if not items:
             self.say("There is nothing to copy in this row.", Level.WARNING)
             return
         self.ask(MenuDialog("Copy what?", items, self.glyphs), self.copied)
 
     def _copyable(self) -> Copyable | None:
-        """What the row under the cursor shows."""
+        """Return the object that the row under the cursor represents, or None if there is none."""
         bridge, row = self.bridge, self.app.pane.main_table().cursor_id
         match self.app.view_name:
             case "keys":
-                facts = bridge.facts  # with the hash
-                if isinstance(facts, KeyDetail) and facts.entry.key == row:
-                    return facts.entry
+                detail = bridge.facts  # preferred, because it includes the hash
+                if isinstance(detail, KeyDetail) and detail.entry.key == row:
+                    return detail.entry
                 return next(iter(self.app.keys.selected_entries()), None)
             case "logs":
                 return bridge.log.lines.get(line_of(row))
@@ -290,6 +296,6 @@ class Lists(Controller):
 
     def copied(self, text: str) -> None:
         if text:
-            self.app.copy_to_clipboard(text.encode("utf-8", "replace").decode())  # file names may be no UTF-8
+            self.app.copy_to_clipboard(text.encode("utf-8", "replace").decode())  # file names may not be valid UTF-8
             shown = fmt.clip(fmt.printable(text.replace("\n", " ")), 60, self.glyphs.ellipsis)
             self.say(f"Copied {shown} (if this terminal lets programs copy)")

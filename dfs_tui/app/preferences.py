@@ -1,4 +1,7 @@
-"""Settings kept between runs (view, sort order, theme), the themes, and the first minute."""
+"""Load the user's settings, keep state between runs (view, sort order, theme), and run the first-minute guide.
+
+The two built-in colour themes are defined here as well.
+"""
 
 from __future__ import annotations
 
@@ -59,55 +62,59 @@ THEME_ROUND = (
 
 
 class Preferences(Controller):
-    """Nothing is read or written before `load`: tests and screenshots start from the defaults."""
+    """The controller for the settings file, the saved state, the theme and the first-minute guide.
+
+    Saved state is neither read nor written until `load` is called, so tests and screenshots start from the defaults.
+    """
 
     def prepare(self) -> None:
         self.remembered = SavedSettings()
         self.guide = Guide(0)
-        self._went_on = False
-        self.file: Path | None = None  # where they are saved; None: nowhere
-        self._looked_at: SavedSettings | None = None  # the values that were compared last with the file
-        self._saved: SavedSettings | None = None  # the values of this dashboard that the file got; None: write all
+        self._moved_on = False
+        self.file: Path | None = None  # the state file; None if nothing is saved
+        self._last_checked: SavedSettings | None = None  # the state at the last check for changes
+        # The state that this dashboard last read or wrote; None to overwrite the file
+        self._saved: SavedSettings | None = None
         self._writing = threading.Lock()
-        self._trouble = ""
-        self._mistakes: Sequence[str] = ()  # in the settings file
+        self._error = ""
+        self._settings_errors: Sequence[str] = ()  # errors in the settings file
         self._applied = False
 
     def set_theme(self, theme: str) -> None:
-        """Carry out `theme NAME`."""
+        """Switch to the colour theme `theme`, or show a warning if it is unknown or NO_COLOR is set."""
         if self.app.no_color:
             self.say("NO_COLOR is set, so there is no theme.", Level.WARNING)
         elif theme not in self.app.available_themes:
-            self.say(f"There is no theme {theme}; tab behind :theme lists them.", Level.WARNING)
+            self.say(f"There is no theme {theme}; press tab after :theme to list them.", Level.WARNING)
         else:
             self.app.theme = theme
 
     def configure(self, path: Path | None = None) -> None:
-        """Apply the user's settings file, if there is one. Its mistakes are reported once the app runs."""
+        """Apply the user's settings file, if there is one. Errors in it are reported later, once the app runs."""
         try:
             path = path or state_file.settings_place()
             text = state_file.read(path) if path is not None else None
         except (OSError, ValueError, SourceError) as error:
-            self._mistakes = [f"Settings were not read: {error}"]
+            self._settings_errors = [f"Settings were not read: {error}"]
             return
         if text is not None:
             settings = read_settings(text)
             self.app.configure(settings)
-            self._mistakes = [f"{path}, {mistake}" for mistake in settings.mistakes]
+            self._settings_errors = [f"{path}, {mistake}" for mistake in settings.mistakes]
 
     def load(self, path: Path | None = None) -> None:
-        """Apply what the last run saved, and save changes to the same file."""
+        """Restore the state that the last run saved, and use the same file for saving changes."""
         try:
             self.file = path or state_file.place()
             if self.file is None:
                 return
             text = state_file.read(self.file)
         except (OSError, ValueError, SourceError) as error:
-            text, self._trouble = None, str(error)
+            text, self._error = None, str(error)
         if text is None:
             return
-        self.remembered, self._trouble = understood(text)
-        self._saved = self.remembered if not self._trouble else None
+        self.remembered, self._error = understood(text)
+        self._saved = self.remembered if not self._error else None
         if self.remembered.theme in self.app.available_themes and not self.app.no_color:
             self.app.theme = self.remembered.theme
         self.bridge.keys.arrange(Order(self.remembered.sort, self.remembered.reverse), 0.0)
@@ -116,18 +123,20 @@ class Preferences(Controller):
         folders.order = Order(self.remembered.folder_sort, self.remembered.folder_reverse)
 
     def change(self, **changes: Any) -> None:
-        """Remember these values."""
+        """Update fields of the saved state. The next `save_changes` writes them to disk."""
         self.remembered = replace(self.remembered, **changes)
 
     def apply(self) -> None:
-        """Open the last run's view after the first picture is drawn."""
-        for mistake in self._mistakes:
+        """Finish startup after the first frame: report errors in the settings, open the initial view, start the
+        guide.
+        """
+        for mistake in self._settings_errors:
             self.bridge.note(Level.WARNING, mistake)
-        if self._trouble:
-            self.bridge.note(Level.WARNING, f"Saved settings were not loaded: {self._trouble}")
+        if self._error:
+            self.bridge.note(Level.WARNING, f"Saved settings were not loaded: {self._error}")
         if self.remembered.room:
             self.app.views.set_detail_size(self.remembered.room)
-        asked = self.app.views.wanted != FIRST  # a key was pressed before the first picture
+        asked = self.app.views.wanted != FIRST  # the user chose a view before the first frame
         view = self.app.settings.view or self.remembered.view
         if view in VIEW_NAMES and view != self.app.view_name and not asked:
             self.app.enter(view)
@@ -136,7 +145,7 @@ class Preferences(Controller):
             self.guide = Guide()
 
     def save_changes(self) -> None:
-        """Write the file if something changed. An error is reported once."""
+        """Write the state file in the background if the state has changed. Only the first write error is reported."""
         path = self.file
         if path is None or not self._applied or not self.app.is_drawn or self.app.clusters.leaving:
             return
@@ -152,23 +161,24 @@ class Preferences(Controller):
             theme=self.remembered.theme if self.app.no_color else self.app.theme,
             room=self.app.views.room,
         )
-        if remembered == self._looked_at:
+        if remembered == self._last_checked:
             return
-        self.remembered = self._looked_at = remembered
+        self.remembered = self._last_checked = remembered
         if remembered != self._saved:
             self.run(self._write(path), "remember", "remember")
 
     def _write_newest(self, path: Path) -> None:
-        """Write what has changed. Another dashboard may have written the file since this one has read it.
+        """Merge this dashboard's changes into the state file, which another dashboard may have written in the meantime.
 
-        In a thread of its own. That of an earlier change may still be writing, and must not be the last.
+        Runs in a worker thread. An earlier call may still be writing, so each call takes a lock and then writes the
+        newest state.
         """
         with self._writing:
             now = wanted = self.remembered
             if self._saved is not None:
                 with contextlib.suppress(OSError, ValueError, SourceError):
-                    there, trouble = understood(state_file.read(path) or "")
-                    wanted = now if trouble else merged(there, self._saved, now)
+                    on_disk, error = understood(state_file.read(path) or "")
+                    wanted = now if error else merged(on_disk, self._saved, now)
             state_file.write(path, written(wanted))
             self._saved = now
 
@@ -176,9 +186,9 @@ class Preferences(Controller):
         try:
             await asyncio.to_thread(self._write_newest, path)
         except OSError as error:
-            if not self._trouble:
-                self._trouble = f"{path}: {error.strerror or error}"
-                self.bridge.note(Level.WARNING, f"Settings are not saved: {self._trouble}")
+            if not self._error:
+                self._error = f"{path}: {error.strerror or error}"
+                self.bridge.note(Level.WARNING, f"Settings are not saved: {self._error}")
 
     def do_theme(self) -> None:
         names = THEME_ROUND
@@ -186,32 +196,32 @@ class Preferences(Controller):
         if not self.app.no_color:
             self.say(f"Theme: {self.app.theme}")
 
-    # -- the first minute, in a line of its own
+    # -- the first-minute guide, shown in its own line
 
     @property
     def guided(self) -> bool:
-        """Are the first steps shown? They kill a node, so they need a cluster that may run here."""
+        """True if the first-minute guide is shown. It kills a node, so it needs a writable local cluster."""
         return bool(self.guide.step) and self.bridge.view.can_run_nodes and not self.app.read_only
 
     def begin_guide(self) -> None:
-        """Show the first steps, one after the other."""
-        self.guide, self._went_on = Guide(), False
+        """Start the first-minute guide from its first step, or show a warning if the cluster is not local."""
+        self.guide, self._moved_on = Guide(), False
         if not self.guided:
-            self.say("The first steps need nodes on this machine: dfs-tui --local", Level.WARNING)
+            self.say("The guide needs nodes on this machine: dfs-tui --local", Level.WARNING)
         self.app.draw()
 
     def follow_guide(self) -> None:
-        """Go to the next step when one was done."""
+        """Advance the first-minute guide if its current step is complete."""
         if not self.app.is_drawn or not self.guided:
             return
         stores = any(t.own and t.direction is Direction.STORE for t in self.bridge.transfers.values())
-        before, picture = self.guide, self.app.picture()
-        self.guide = before.follow(picture, stores=stores, left=self._went_on)
+        before, view_model = self.guide, self.app.picture()
+        self.guide = before.follow(view_model, stores=stores, left=self._moved_on)
         if self.guide != before:
-            self._went_on = False
-            self.change(welcomed=True)  # the next start begins with the cluster as it is
+            self._moved_on = False
+            self.change(welcomed=True)  # do not show the guide again on the next start
             self.app.draw()
 
     def note_action(self, action: str) -> None:
-        """The last step is done by looking at something else."""
-        self._went_on = self._went_on or action in ("help", "command", "recovery", "view_keys")
+        """Record whether `action` moves on to another feature, which completes the last step of the guide."""
+        self._moved_on = self._moved_on or action in ("help", "command", "recovery", "view_keys")

@@ -1,5 +1,6 @@
-"""Settings that are kept between runs. Values that are missing or damaged get their defaults, so the dashboard always
-opens.
+"""The JSON format of the state that the dashboard keeps between runs.
+
+Missing or damaged values get their defaults, so the dashboard always opens.
 """
 
 from __future__ import annotations
@@ -19,12 +20,15 @@ _KNOWN = {"sort": set(COLUMNS), "folder_sort": set(FOLDER_SORTS), "drop": set(DR
 
 @dataclass(frozen=True, slots=True)
 class SavedSettings:
-    """`sort` is the order of the list of all keys, which is shown if `flat`; `folder_sort` that of folders.
+    """The dashboard state that is kept between runs. The field names are the keys of the JSON file.
 
-    `room` is the detail's size: -1 none, 0 beside the table, 1 larger than the table. `commands`: newest last. `place`:
-    the folder of the last retrieve as it was typed (`~` allowed); empty: none yet. `drop`: whether a small dropped file
-    is stored at once (`instant`) or after a dialog (`ask`). `machine`: the folder of this machine that was open beside
-    those of the store.
+    - `flat` is true if the Keys view lists all keys instead of one folder. `sort` is the sort column of that list, and
+      `folder_sort` the sort column inside a folder.
+    - `room` is the size of the detail box: -1 hidden, 0 next to the table, 1 larger than the table.
+    - `commands` is the command history, newest last.
+    - `place` is the last download directory as the user typed it (it may contain `~`), or empty.
+    - `drop` is `instant` if a small dropped file is stored immediately, or `ask` if a dialog opens first.
+    - `machine` is the directory that was last open in the local file pane.
     """
 
     view: str = "cluster"
@@ -42,31 +46,31 @@ class SavedSettings:
     machine: str = ""
 
 
-def written(remembered: SavedSettings) -> str:
-    """The settings as JSON."""
-    kept = [command[:COMMAND_LENGTH_MAX] for command in remembered.commands[-COMMANDS_MAX:]]
-    return json.dumps({"dfs_dashboard": 1, **asdict(remembered), "commands": kept}, indent=1) + "\n"
+def written(state: SavedSettings) -> str:
+    """Serialise the state as JSON, limiting the number and length of the commands in the history."""
+    kept = [command[:COMMAND_LENGTH_MAX] for command in state.commands[-COMMANDS_MAX:]]
+    return json.dumps({"dfs_dashboard": 1, **asdict(state), "commands": kept}, indent=1) + "\n"
 
 
-def merged(there: SavedSettings, before: SavedSettings, now: SavedSettings) -> SavedSettings:
-    """What another dashboard has saved, with what this one has changed since `before`."""
+def merged(on_disk: SavedSettings, before: SavedSettings, now: SavedSettings) -> SavedSettings:
+    """Return the state `on_disk`, which another dashboard may have saved, with the changes from `before` to `now`."""
     changed = {name: value for name, value in asdict(now).items() if value != getattr(before, name)}
-    if "commands" in changed:  # those of both; a command that is used again goes to the end
+    if "commands" in changed:  # keep the history of both; a command that is used again moves to the end
         known = iter(before.commands)
         kept = takewhile(lambda command: any(each == command for each in known), now.commands)
         used = now.commands[len(list(kept)) :]
-        changed["commands"] = (*(command for command in there.commands if command not in used), *used)
-    return replace(there, **changed)
+        changed["commands"] = (*(command for command in on_disk.commands if command not in used), *used)
+    return replace(on_disk, **changed)
 
 
 def understood(text: str) -> tuple[SavedSettings, str]:
-    """The settings in a JSON text, and an error about values that could not be read (else empty)."""
+    """Parse the state file. Return the state and an error message, which is empty if all values were valid."""
     try:
         found = json.loads(text)
     except ValueError:
         found = None
     if not isinstance(found, dict) or found.get("dfs_dashboard") != 1:
-        return SavedSettings(), "it is not a document of this dashboard"
+        return SavedSettings(), "the file is not a dashboard state file"
     values: dict[str, object] = {}
     wrong: list[str] = []
     defaults = SavedSettings()
@@ -81,4 +85,4 @@ def understood(text: str) -> tuple[SavedSettings, str]:
             wrong.append(field.name)
         else:
             values[field.name] = value
-    return SavedSettings(**values), f"not understood: {', '.join(wrong)}" if wrong else ""  # type: ignore[arg-type]
+    return SavedSettings(**values), f"invalid values: {', '.join(wrong)}" if wrong else ""  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""The dashboard's two files: what it remembers, in the platform's folder for state, and the user's settings."""
+"""Locate, read and write the dashboard's two files: the saved state and the user's settings."""
 
 from __future__ import annotations
 
@@ -13,45 +13,54 @@ BYTES_MAX = 1 << 20
 
 
 def place() -> Path | None:
-    """`DFS_TUI_STATE`, or dashboard.json in DFS_HOME or the platform's state folder; None: there is no home folder."""
+    """Return the path of the state file, or None if the home directory is unknown.
 
-    def usual() -> Path:
+    It is `DFS_TUI_STATE` if set, otherwise dashboard.json in DFS_HOME or in the platform's state directory.
+    """
+
+    def default_dir() -> Path:
         from platformdirs import user_state_path
 
         return user_state_path("dfs")
 
-    return _place("DFS_TUI_STATE", "dashboard.json", usual)
+    return _resolve_path("DFS_TUI_STATE", "dashboard.json", default_dir)
 
 
 def settings_place() -> Path | None:
-    """`DFS_TUI_SETTINGS`, or dashboard.toml in DFS_HOME or the user's folder for configuration; None: there is none."""
-    usual = Path(os.environ.get("XDG_CONFIG_HOME") or "~/.config", "dfs")
-    return _place("DFS_TUI_SETTINGS", "dashboard.toml", usual.expanduser)
+    """Return the path of the settings file, or None if the home directory is unknown.
+
+    It is `DFS_TUI_SETTINGS` if set, otherwise dashboard.toml in DFS_HOME or in the user's configuration directory.
+    """
+    default_dir = Path(os.environ.get("XDG_CONFIG_HOME") or "~/.config", "dfs")
+    return _resolve_path("DFS_TUI_SETTINGS", "dashboard.toml", default_dir.expanduser)
 
 
-def _place(variable: str, name: str, usual: Callable[[], Path]) -> Path | None:
+def _resolve_path(variable: str, name: str, default_dir: Callable[[], Path]) -> Path | None:
     chosen, home = os.environ.get(variable), os.environ.get("DFS_HOME")
     if chosen or home:
         return given_path(chosen) if chosen else given_path(home or "") / name
     try:
-        found = usual() / name
+        found = default_dir() / name
     except RuntimeError:
         return None
     return found if found.is_absolute() else None  # older Python versions keep the tilde
 
 
 def read(path: Path) -> str | None:
-    """The text of the file; None if there is none. OSError, ValueError: it cannot be read."""
+    """Return the text of the file, or None if it does not exist.
+
+    Raises OSError if it cannot be read, and ValueError if it is too large or not UTF-8.
+    """
     try:
         if path.stat().st_size > BYTES_MAX:
-            raise ValueError("it is far too long")
-        return path.read_text(encoding="utf-8-sig")  # some editors begin a file with a mark
+            raise ValueError("the file is too large")
+        return path.read_text(encoding="utf-8-sig")  # some editors write a byte order mark
     except (FileNotFoundError, NotADirectoryError):
         return None
 
 
 def write(path: Path, text: str) -> None:
-    """Replace the file atomically. OSError: it is unchanged."""
+    """Replace the file atomically. Raises OSError on failure, and leaves the old file unchanged."""
     path.parent.mkdir(parents=True, exist_ok=True)
     number, name = tempfile.mkstemp(prefix=".dashboard-", dir=path.parent)
     try:

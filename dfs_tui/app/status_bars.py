@@ -1,7 +1,7 @@
-"""The lines around the view: headline, key hints, message line, and a dock for transfers.
+"""The lines around the current view: the headline, the key hints, the message line and the transfer dock.
 
-On high screens, the dock shows transfers below every view that does not list them. On lower screens, the message line
-shows them when it has nothing else to say.
+On tall screens, the dock shows running transfers below every view that does not list them itself. On shorter screens,
+the message line shows them when it has no other message.
 """
 
 from __future__ import annotations
@@ -18,30 +18,32 @@ from dfs_tui.widgets.cells import Cell, cell
 from dfs_tui.widgets.row_marks import marked_line
 from dfs_tui.widgets.text_lines import Hints, Lines
 
-HEIGHT_LEAST = 30  # lines of the screen that the dock needs
+HEIGHT_LEAST = 30  # minimum screen height for showing the dock
 LISTING = ("cluster", "transfers")  # views that list transfers themselves
-STAYS_S = 3.0  # after the last transfer; small files follow one another, and the view should not jump
+STAYS_S = 3.0  # keep the dock this long after the last transfer, so that the layout does not jump between small files
 
 
 class Status(Controller):
-    """Lines that did not change are not painted again."""
+    """The controller that draws the headline, the key hints, the message line and the transfer dock."""
 
     def prepare(self) -> None:
         self.notices = Notices()
         self.docked = False
-        self._moved_at = float("-inf")
+        self._last_transfer_at = float("-inf")
 
     def say(self, text: str, level: Level = Level.INFO) -> None:
         self.notices.show(Noted(level, text), self.bridge.now())
         self.app.draw()
 
-    def draw_top(self, picture: ViewModel) -> bool:
-        """Draw the headline and the key hints. False: the screen has no width yet."""
+    def draw_top(self, view_model: ViewModel) -> bool:
+        """Draw the headline and the key hints. Returns False, without drawing, if the screen has not been laid out
+        yet.
+        """
         top = self.app.main(Lines, "#headline")
-        width, view = top.size.width, picture.view
+        width, view = top.size.width, view_model.view
         if not width:
             return False
-        top.set_lines([headline(picture, width, frozen=self.bridge.frozen)])
+        top.set_lines([headline(view_model, width, frozen=self.bridge.frozen)])
         runs_nodes = view.can_run_nodes or not view.opened
         offered = [
             each
@@ -52,38 +54,42 @@ class Status(Controller):
         return True
 
     def draw_message(self) -> None:
-        guide, picture = self.app.main(Lines, "#guide"), self.app.picture()
-        guide.set_class(picture.guided, "-on")
-        guide.set_lines([self.app.preferences.guide.line(picture, self.app.view_name)] if picture.guided else [])
+        guide, view_model = self.app.main(Lines, "#guide"), self.app.picture()
+        guide.set_class(view_model.guided, "-on")
+        guide.set_lines([self.app.preferences.guide.line(view_model, self.app.view_name)] if view_model.guided else [])
         width = self.app.main(Lines, "#headline").size.width
         self.app.main(Lines, "#message").set_lines([self._message(width)])
 
     def _message(self, width: int) -> Cell:
-        """The most important text: leaving, a new problem, a lost connection, news, marks, transfers, or a hint."""
+        """Return the content of the message line.
+
+        The first that applies wins: the quit message, a warning or error, a connection problem, an informational
+        message, the progress of an action, marks, transfers, unreachable nodes, a hint.
+        """
         if self.app.clusters.leaving:
             return ((f" {self.app.clusters.leaving}", "accent"),)
-        picture, view = self.app.picture(), self.app.view_name
-        notice = self.notices.at(picture.now)
-        wrong = banner(picture)
-        if notice is not None and (not wrong or notice.level is not Level.INFO):
+        view_model, view = self.app.picture(), self.app.view_name
+        notice = self.notices.at(view_model.now)
+        problem = banner(view_model)
+        if notice is not None and (not problem or notice.level is not Level.INFO):
             return notice_line(notice, self.glyphs)
-        if wrong:
-            return ((" ", ""), *wrong)
-        if picture.activity.progress:
-            return cell(f" {self.glyphs.starting} {picture.activity.progress}", "accent")
+        if problem:
+            return ((" ", ""), *problem)
+        if view_model.activity.progress:
+            return cell(f" {self.glyphs.starting} {view_model.activity.progress}", "accent")
         marks = self.bridge.row_marks.get(self.app.list_name)
         hidden = self.app.pane.main_table().hidden(marks.marked) if marks else 0
         if marked := marked_line(marks, self.app.list_name, hidden, self.glyphs):
             return marked
         seen = self.docked or view in LISTING
-        summary = summarise(picture.transfers.values(), picture.now)
+        summary = summarise(view_model.transfers.values(), view_model.now)
         if not seen and (moving := summary_line(summary, self.glyphs, width)):
             return ((" ", ""), *moving)
-        silent = partial(picture)
+        silent = partial(view_model)
         return ((" ", ""), *silent) if silent else cell(f" {self._idle_text()}", "dim")
 
     def _idle_text(self) -> str:
-        """The message line when there is nothing to say."""
+        """Return the hint that the message line shows when it has no message."""
         if self.app.preferences.guided:
             return ""
         if self.app.view_name == "keys" and self.bridge.past is not None:
@@ -94,9 +100,11 @@ class Status(Controller):
         return idle_text(self.bridge.view.connection, storing=storing, read_only=self.app.read_only)
 
     def dock(self, view: str) -> None:
-        """Show or hide the dock below this view."""
+        """Update the transfer dock below `view`, showing it only if transfers are running and the screen is tall
+        enough.
+        """
         dock = self.app.main(Lines, "#dock")
-        now = self.bridge.picture(self.glyphs).now  # does not advance while the picture is frozen
+        now = self.bridge.picture(self.glyphs).now  # stands still while the screen is frozen
         transfers = self.bridge.transfers
         here = view not in LISTING and self.app.size.height >= HEIGHT_LEAST
         lines: list[Cell] = []
@@ -104,8 +112,8 @@ class Status(Controller):
             names = node_names(self.bridge.view)
             lines = dock_lines(list(transfers.values()), now, self.glyphs, self.app.size.width, names)
         if lines:
-            self._moved_at = now
-        elif here and now - self._moved_at < STAYS_S:
+            self._last_transfer_at = now
+        elif here and now - self._last_transfer_at < STAYS_S:
             lines = [()] * (1 + ROWS)
         self.docked = bool(lines)
         dock.set_class(self.docked, "-on")

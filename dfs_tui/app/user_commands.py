@@ -1,4 +1,4 @@
-"""Commands of the user's settings: what they act on, their questions, and their output."""
+"""Run the commands defined in the user's settings: fill in the selection, ask for confirmation, show the output."""
 
 from __future__ import annotations
 
@@ -16,17 +16,19 @@ from dfs_tui.widgets.cells import cell
 from dfs_tui.widgets.confirm_dialogs import ask_text
 from dfs_tui.widgets.text_dialog import TextDialog
 
-OUTPUT_BYTES = 1 << 20  # of which the first are shown
+OUTPUT_BYTES = 1 << 20  # output beyond this limit is discarded
 Values = Mapping[str, str]
 
 
 class OwnCommands(Controller):
-    """A command runs once for each marked key, one after the other."""
+    """The controller that runs user-defined commands. A command that uses `{key}` runs once per marked key, in
+    order.
+    """
 
     def begin(self, command: OwnCommand) -> None:
-        """Ask what there is to ask, then run the command."""
+        """Show the command's prompt and confirmation, if it has them, then run it on the current selection."""
         if command.terminal and self.app.is_web:
-            self.say(f"{command.name} needs a terminal, which this window is not.", Level.WARNING)
+            self.say(f"{command.name} needs a terminal and cannot run in a browser.", Level.WARNING)
             return
         node = next((row.name for row in node_rows(self.bridge.view) if row.id == self.app.views.node), "")
         keys = [""]
@@ -48,9 +50,9 @@ class OwnCommands(Controller):
         if not command.question:
             run()
             return
-        asked = [fmt.printable(filled_in(command.question, values)) for values in each]
-        more = [f"and {len(asked) - 6} more"] if len(asked) > 6 else []
-        self.confirm(command.name, [*asked[:6], *more], ("y", "Yes", run), danger=True)
+        questions = [fmt.printable(filled_in(command.question, values)) for values in each]
+        more = [f"and {len(questions) - 6} more"] if len(questions) > 6 else []
+        self.confirm(command.name, [*questions[:6], *more], ("y", "Yes", run), danger=True)
 
     async def _run(self, command: OwnCommand, each: Sequence[Values]) -> None:
         lines: list[str] = []
@@ -62,19 +64,20 @@ class OwnCommands(Controller):
                     code, output = await self.lend_terminal(words), ""
                 else:
                     code, output = await _in_background(words)
-            except (OSError, ValueError) as error:  # ValueError: an argument with a zero byte
+            except (OSError, ValueError) as error:  # ValueError: an unsafe value, or an argument with a NUL byte
                 self.bridge.note(Level.ERROR, f"{command.name}: {words[0]}: {getattr(error, 'strerror', 0) or error}")
                 return
             lines += output.expandtabs().splitlines()
             if code:
                 last = f": {lines[-1]}" if lines else ""
-                self.bridge.note(Level.ERROR, f"{command.name} ended with code {code}{last}")
+                self.bridge.note(Level.ERROR, f"{command.name} exited with code {code}{last}")
                 break
         else:
             self.bridge.note(Level.INFO, f"{command.name}: {lines[0] if len(lines) == 1 else 'done'}")
         if len(lines) > 1:
             shown = TextDialog(command.name, [cell(fmt.printable(line)) for line in lines], self.glyphs)
-            BEGUN.set(TaskOrigin(self.bridge, self.app.key_at, None))  # a text takes no answer, and is about no cluster
+            # Always show the output: the dialog takes no answer and does not depend on the cluster.
+            BEGUN.set(TaskOrigin(self.bridge, self.app.key_at, None))
             self.show_dialog(shown, missed=f"{command.name} has ended: {lines[-1]}")
 
 
@@ -89,5 +92,5 @@ async def _in_background(words: Sequence[str]) -> tuple[int, str]:
             kept += part[: OUTPUT_BYTES - len(kept)]
         return await process.wait(), kept.decode(errors="replace")
     finally:
-        if process.returncode is None:  # the dashboard ends
+        if process.returncode is None:  # the dashboard is quitting
             process.terminate()

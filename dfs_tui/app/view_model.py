@@ -1,4 +1,4 @@
-"""Everything that the panes draw, at one moment; and which numbers changed recently."""
+"""The view model: all the data that the panes need to draw one frame."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from dfs_tui.widgets.row_marks import Marks
 if TYPE_CHECKING:
     from dfs_tui.files.preview import FilePreview
 
-HEALED_SHOWN_S = 30.0  # how long the home screen shows an incident after its end
+HEALED_SHOWN_S = 30.0  # how long the home screen keeps showing an incident after it has ended
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The throughput at one moment, in bytes a second."""
+    """One sample of the upload, download and repair throughput, in bytes per second."""
 
     store: float
     retrieve: float
@@ -39,7 +39,9 @@ class Sample:
 
 @dataclass(eq=False)
 class ClusterData:
-    """All that is known about a cluster. The bridge keeps it up to date; a picture has it at one moment."""
+    """All data that the dashboard has about a cluster. `Bridge` keeps it current, and `ViewModel` presents it for
+    drawing.
+    """
 
     view: ClusterView = field(default_factory=ClusterView)
     transfers: Transfers = field(default_factory=dict)
@@ -48,18 +50,21 @@ class ClusterData:
     samples: Sequence[Sample] = ()
     activity: Activity = field(default_factory=Activity)
     folders: FolderList = field(default_factory=FolderList)
-    past: Past | None = None  # shown in Keys instead of the current keys
+    past: Past | None = None  # earlier or deleted keys, which the Keys view then shows instead of the current ones
     marks: Marks = field(default_factory=Marks)
-    row_marks: Mapping[str, Marks] = field(default_factory=dict)  # by view, including the keys
-    facts: KeyDetail | str | None = None  # about the key under the cursor; a text says why there are none
-    looked: FilePreview | str | None = None  # into that key; a text says why not
+    # By view name; includes `marks`, those of the Keys view
+    row_marks: Mapping[str, Marks] = field(default_factory=dict)
+    facts: KeyDetail | str | None = None  # details of the key under the cursor, or an error message
+    looked: FilePreview | str | None = None  # preview of that key, or an error message
     timeline: Timeline = field(default_factory=Timeline)
     traffic: Traffic = field(default_factory=Traffic)
     changes: ChangedNumbers = field(default_factory=ChangedNumbers)
 
     @property
     def listed(self) -> KeyIndex:
-        """The keys that Keys shows."""
+        """The keys that the Keys view lists: those of an earlier point in time if one is open, else the current
+        ones.
+        """
         return self.past.keys if self.past is not None else self.keys
 
 
@@ -68,29 +73,34 @@ KNOWN = tuple(each.name for each in fields(ClusterData))
 
 @dataclass(eq=False, kw_only=True)
 class ViewModel(ClusterData):
-    """`now` is monotonic, `wall_s` the time of day. Long values (keys, log) are shared, not copied."""
+    """The data for drawing one frame. Large values (keys, log) are shared with the bridge, not copied.
+
+    `now` is the monotonic time and `wall_s` the wall-clock time.
+    """
 
     now: float
     wall_s: float
     glyphs: Glyphs
-    clusters: Sequence[KnownCluster] = ()  # only while they are on screen
-    changeable: bool = True  # False: opened with --read-only
-    guided: bool = False  # the first steps are shown
+    clusters: Sequence[KnownCluster] = ()  # filled only while the Clusters view is on screen
+    changeable: bool = True  # False with --read-only
+    guided: bool = False  # the first-minute guide is shown
 
     @property
     def note(self) -> str:
-        """For the titles of boxes with data from nodes; empty while all nodes answer."""
+        """The warning about stale or incomplete data for the titles of boxes. Empty while all nodes respond."""
         return self.age_note or self._missing()
 
     @property
     def age_note(self) -> str:
-        """For details of one item: the age of the data while no node answers."""
+        """A label with the age of the data, such as "stale 5s", while no node responds. Otherwise empty."""
         if self.view.connection in (Connection.LIVE, Connection.OPENING) or not self.view.reports:
             return ""
         return f"stale {fmt.age(self.view.age_s(self.now))}"
 
     def _missing(self) -> str:
-        """Which nodes are missing, for lists that each node reports a part of."""
+        """Return a label that counts the nodes that are unreachable or still starting, whose data is missing from
+        lists.
+        """
         if self.view.connection is not Connection.LIVE:
             return ""
         rows = node_rows(self.view)
@@ -98,25 +108,25 @@ class ViewModel(ClusterData):
         if silent:
             return f"{silent} of {len(rows)} nodes did not answer"
         coming = sum(row.state is NodeState.STARTING for row in rows)
-        return f"{coming} of {len(rows)} nodes still to come" if coming else ""
+        return f"{coming} of {len(rows)} nodes still starting" if coming else ""
 
     @property
     def incident(self) -> Incident | None:
-        """The incident that is open or ended a moment ago."""
+        """The latest incident (a node outage), if it is still open or ended only recently. Otherwise None."""
         last = self.timeline.incidents[-1] if self.timeline.incidents else None
         return last if last is not None and (last.open or self.now - last.healed_at < HEALED_SHOWN_S) else None
 
     def way(self, count: Counted) -> int:
-        """Whether a number increased or decreased a moment ago."""
+        """Return 1 if the counter has just risen, -1 if it has just fallen, and 0 otherwise."""
         return self.changes.way(count, self.now)
 
     @property
     def copies_wanted(self) -> int:
-        """The setting, which counts for files in folders without a number of their own."""
+        """The cluster's `copies` setting, which applies to files in folders that do not override it."""
         newest = self.view.freshest
         return newest.report.copies if newest is not None else 3
 
     @property
     def wanted(self) -> WantedCopies:
-        """How many copies each file wants."""
+        """The target number of copies of each file: the cluster's setting and the overrides for folders."""
         return WantedCopies(self.copies_wanted, self.view.copies_chosen)

@@ -1,4 +1,4 @@
-"""Switching between views."""
+"""Switch between views, and handle the actions that affect the whole screen: resize, refresh, freeze, suspend, help."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ FIRST = "cluster"
 
 
 class Views(Controller):
-    """Going back and forward works as in a browser."""
+    """The controller for switching views. It keeps a history with back and forward, as a browser does."""
 
     def prepare(self) -> None:
         self.visits = ViewHistory(FIRST)
-        self.room = 0  # size of the detail: -1 none, 0 beside the table, 1 larger than the table
-        self.wanted = FIRST  # the view that was asked for last
-        self._node = ""  # the selected one
-        self._nodes_seen: Sequence[str] = ()  # those of the row under the cursor when `_node` was found
+        self.room = 0  # -1 hidden, 0 next to the table, 1 larger than the table
+        self.wanted = FIRST  # the most recently requested view
+        self._node = ""  # row id of the selected node
+        self._nodes_seen: Sequence[str] = ()  # the nodes of the row under the cursor when `_node` was set
 
     @property
     def node(self) -> str:
-        """The selected node, by the id of its row in Nodes. In a view without nodes, it is the one selected before."""
+        """The selected node, as a row id of the Nodes view. A view without nodes keeps the previous selection."""
         if self.app.is_drawn:
             nodes = self.app.pane.nodes_of(self.app.pane.main_table().cursor_id)
             if nodes and (nodes != self._nodes_seen or not self._node):
@@ -34,7 +34,7 @@ class Views(Controller):
         return self._node
 
     def enter(self, view: str, row: str = "") -> None:
-        """Show a view, focus its table and select this row. Before the first picture, it is only remembered."""
+        """Show `view`, focus its main table and select `row`. Before the first frame, only record the request."""
         self.wanted = view
         if not self.app.is_drawn:
             return
@@ -63,9 +63,9 @@ class Views(Controller):
     def do_smaller(self) -> None:
         self.set_detail_size(self.room - 1)
 
-    def set_detail_size(self, room: int) -> None:
-        """Change the size of the detail beside or below a table."""
-        self.room = min(max(room, -1), 1)
+    def set_detail_size(self, size: int) -> None:
+        """Set the size of the detail box: -1 hides it, 0 is the normal size, and 1 makes it larger than the table."""
+        self.room = min(max(size, -1), 1)
         screen = self.app.screen_stack[0]
         screen.set_class(self.room < 0, "-table-only")
         screen.set_class(self.room > 0, "-detail-wide")
@@ -90,18 +90,18 @@ class Views(Controller):
         self.app.action_repaint()
         self.bridge.source.refresh()
         self.app.sides.read_again()
-        self.say("Asking for everything again.")
+        self.say("Reloading all data.")
 
     def do_freeze(self) -> None:
         if self.bridge.freeze():
-            self.say("Frozen: f resumes and shows what happened meanwhile.")
+            self.say("Frozen: f resumes and shows what has happened since.")
         else:
             self.app.pump()
             self.say("Resumed.")
 
     def do_suspend(self) -> None:
         if self.app.is_web:
-            self.say("This window has no shell.", Level.WARNING)
+            self.say("The dashboard cannot be suspended in a browser.", Level.WARNING)
         else:
             self.app.action_suspend_process()
 

@@ -1,1 +1,1 @@
-"""The connection to a cluster, what it tells, and what all subjects build on."""
+"""The dashboard's connection to a cluster, the events that it produces, and the base classes of all views."""

@@ -1,8 +1,8 @@
-"""Which cluster a place means, and the source that connects to it.
+"""Create the source (the dashboard's connection to a cluster) for a location that the user gave.
 
-A place is HOST:PORT of a node (reached with the operator certificate from `dfs-core join`), the data folder or control
-socket of a node on this machine, a recording, or `demo`. Sources are made when they are first watched, because the
-first picture must not wait for the client, and a disk may not answer.
+A location is the HOST:PORT of a node (reached with the operator certificate from `dfs-core join`), the data directory
+or control socket of a node on this machine, a recording, or `demo`. Sources are created lazily, when they are first
+watched, because the first frame must not wait for the client to be imported or for a disk that hangs.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ DEMO = "demo"
 
 
 class LazySource(Source):
-    """A source that is made when it is first watched."""
+    """A proxy that creates the real source on the first call of `watch`, and refuses requests until then."""
 
     def __init__(self, make: Callable[[], Source]) -> None:
         self._make, self._source = make, Source()
@@ -57,13 +57,13 @@ class LazySource(Source):
 
 
 def lazy(make: Callable[P, Source]) -> Callable[P, Source]:
-    """The source is made when it is first watched."""
+    """Decorate a source factory so that it returns a `LazySource`, which calls the factory when first watched."""
     return lambda *arguments, **options: LazySource(partial(make, *arguments, **options))
 
 
 @lazy
 def demo(clock: Clock) -> Source:
-    """Five nodes in a temporary folder."""
+    """Return a source for a demo cluster of five nodes in a temporary directory."""
     from dfs_tui.cluster.demo import DemoSource
 
     return DemoSource(clock)
@@ -71,9 +71,10 @@ def demo(clock: Clock) -> Source:
 
 @lazy
 def local(clock: Clock, *, nodes: int, base_port: int | None = None, start: bool = True) -> Source:
-    """The local cluster in DFS_HOME or the user's data folder. Without `start`, it is shown as it is.
+    """Return a source for the local cluster in DFS_HOME or the user's data directory.
 
-    `nodes` and `base_port` are for one that does not exist yet, see `LocalCluster.up`.
+    If `start` is false, no nodes are started. `nodes` and `base_port` apply if the cluster does not exist yet; see
+    `LocalCluster.up`.
     """
     from dfs_core.local import LocalCluster
     from dfs_tui.cluster.live_source import LiveSource
@@ -83,137 +84,150 @@ def local(clock: Clock, *, nodes: int, base_port: int | None = None, start: bool
 
 @lazy
 def attached(clock: Clock, *, control: str = "", data_dir: str = "", label: str = "") -> Source:
-    """One running node, by its control socket or data folder. `label`: its name on screen, else the socket."""
+    """Return a source for a running node on this machine, given its control socket or data directory.
+
+    `label` is the name shown on screen. It defaults to the path of the socket.
+    """
     from dfs_core.client import Client, find_control_socket
     from dfs_tui.cluster.live_source import LiveSource
 
     if control:
         return LiveSource(clock, label or control, dial=partial(Client.connect, control, timeout_s=DIAL_S))
-    folder = given_path(data_dir)
+    directory = given_path(data_dir)
     try:
-        shown = label or str(find_control_socket(folder))
+        shown = label or str(find_control_socket(directory))
     except DfsError as error:
         raise SourceError(str(error)) from error
-    # The socket is looked up for each dial, because a restart may move it.
-    return LiveSource(clock, shown, dial=partial(Client.connect, data_dir=folder, timeout_s=DIAL_S))
+    # Look up the socket on every connection attempt, because a restart may move it.
+    return LiveSource(clock, shown, dial=partial(Client.connect, data_dir=directory, timeout_s=DIAL_S))
 
 
 @lazy
 def connected(clock: Clock, address: str, operator_folder: str = "") -> Source:
-    """A cluster on other machines, through the node at HOST:PORT, with an operator certificate.
+    """Return a source for a remote cluster, reached with an operator certificate through the node at HOST:PORT.
 
-    Once it was seen, any of its nodes will do.
+    After the first successful connection, the source falls back to the other nodes if this one is unreachable.
     """
     from dfs_core.client import Client, PeerUnreachable
     from dfs_tui.cluster.live_source import LiveSource
 
-    folder = given_path(operator_folder) if operator_folder else operator_dir()
-    seen = False
+    directory = given_path(operator_folder) if operator_folder else operator_dir()
+    has_connected = False
 
     async def dial() -> Client:
-        nonlocal seen
+        nonlocal has_connected
         try:
-            client = await Client.connect_tls(folder, address, timeout_s=DIAL_S)
+            client = await Client.connect_tls(directory, address, timeout_s=DIAL_S)
         except PeerUnreachable:
-            if not seen:
+            if not has_connected:
                 raise
-            client = await Client.connect_tls(folder, timeout_s=DIAL_S)
-        seen = True
+            client = await Client.connect_tls(directory, timeout_s=DIAL_S)
+        has_connected = True
         return client
 
     return LiveSource(clock, address, dial=dial)
 
 
 @lazy
-def source_at(clock: Clock, place: str, operator_folder: str = "") -> Source:
-    """The cluster or the recording at `place`."""
-    if place == DEMO:
+def source_at(clock: Clock, location: str, operator_folder: str = "") -> Source:
+    """Return a source for the cluster or the recording at `location`."""
+    if location == DEMO:
         return demo(clock)
-    if not is_path(place):
-        return connected(clock, place, operator_folder)
-    path, is_folder, _ = _look(place)
+    if not is_path(location):
+        return connected(clock, location, operator_folder)
+    path, is_dir, _ = _inspect_path(location)
     if is_recording(path):
         return ReplaySource(path, clock)
-    return attached(clock, data_dir=str(path)) if is_folder else attached(clock, control=str(path))
+    return attached(clock, data_dir=str(path)) if is_dir else attached(clock, control=str(path))
 
 
-def is_path(place: str) -> bool:
-    """Is it a place on this machine?"""
-    return "/" in place or place.startswith(("~", "."))
+def is_path(location: str) -> bool:
+    """Return whether `location` is a local path rather than a network address."""
+    return "/" in location or location.startswith(("~", "."))
 
 
-def is_elsewhere(place: str) -> bool:
-    """Is it reached over the network? An empty place is the local cluster."""
-    return bool(place) and place != DEMO and not is_path(place)
+def is_elsewhere(location: str) -> bool:
+    """Return whether `location` is a network address. An empty location means the local cluster."""
+    return bool(location) and location != DEMO and not is_path(location)
 
 
-async def reach(place: str, operator_folder: str = "") -> None:
-    """SourceError: there is neither a node that answers nor a recording at `place`; the text says what to do."""
-    if place != DEMO and not (is_path(place) and await asyncio.to_thread(lambda: is_recording(given_path(place)))):
-        await (await dial(place, operator_folder)).close()
+async def reach(location: str, operator_folder: str = "") -> None:
+    """Check that `location` is the demo, a recording or a node that responds.
+
+    Raises SourceError, with advice for the user, if it is none of these.
+    """
+    if location != DEMO and not (
+        is_path(location) and await asyncio.to_thread(lambda: is_recording(given_path(location)))
+    ):
+        await (await dial(location, operator_folder)).close()
 
 
-async def dial(place: str, operator_folder: str = "") -> Client:
-    """A connection to the cluster at `place`; empty: any node of the local one. SourceError, see `reach`."""
+async def dial(location: str, operator_folder: str = "") -> Client:
+    """Connect to the cluster at `location`, or to any running node of the local cluster if `location` is empty.
+
+    Raises SourceError, with advice for the user, if no node accepts the connection.
+    """
     from dfs_core.client import Client, NodeNotRunning, NotAdmitted, find_control_socket
     from dfs_core.local import LocalCluster
 
-    if place == DEMO:
-        raise SourceError("opening it starts five nodes")
+    if location == DEMO:
+        raise SourceError("not started yet; opening it starts five nodes")
     try:
-        if not place:
+        if not location:
             nodes = await asyncio.to_thread(lambda: LocalCluster().nodes())
             if running := next((node for node in nodes if node.pid is not None), None):
                 return await Client.connect(running.control, timeout_s=DIAL_S)
             raise SourceError("its nodes are stopped; opening it starts them")
-        if not is_path(place):
-            folder = await asyncio.to_thread(lambda: given_path(operator_folder) if operator_folder else operator_dir())
-            return await Client.connect_tls(folder, place, timeout_s=DIAL_S)
-        path, is_folder, is_there = await asyncio.to_thread(_look, place)
-        if not is_there:
+        if not is_path(location):
+            directory = await asyncio.to_thread(
+                lambda: given_path(operator_folder) if operator_folder else operator_dir()
+            )
+            return await Client.connect_tls(directory, location, timeout_s=DIAL_S)
+        path, is_dir, exists = await asyncio.to_thread(_inspect_path, location)
+        if not exists:
             raise SourceError(f"there is nothing at {path}")
         if await asyncio.to_thread(is_recording, path):
             raise SourceError("it is a recording")
-        socket = await asyncio.to_thread(find_control_socket, path) if is_folder else path
+        socket = await asyncio.to_thread(find_control_socket, path) if is_dir else path
         return await Client.connect(socket, timeout_s=DIAL_S)
     except NotAdmitted as error:
         raise SourceError(f"{error}; {CERTIFICATE}") from error
     except NodeNotRunning as error:
-        if not is_path(place):
+        if not is_path(location):
             raise SourceError(str(error)) from error
-        what = f"no node runs with its data in {path}" if is_folder else f"no node listens at {path}"
+        what = f"no node runs with its data in {path}" if is_dir else f"no node listens at {path}"
         raise SourceError(f"{what}; 'dfs-core node --data-dir D' starts one") from error
     except DfsError as error:
         raise SourceError(str(error)) from error
 
 
-def _look(place: str) -> tuple[Path, bool, bool]:
-    """The path, whether it is a folder, and whether anything is there."""
-    path = given_path(place).absolute()
+def _inspect_path(location: str) -> tuple[Path, bool, bool]:
+    """Return the absolute path of `location`, whether it is a directory, and whether it exists."""
+    path = given_path(location).absolute()
     try:
         return path, path.is_dir(), path.exists()
     except OSError as error:
         raise SourceError(f"{path}: {error.strerror or error}") from error
 
 
-LOOK_S = 3.0
-AGAIN_S = 10.0  # after no answer
-ANSWER_S = 5.0
+POLL_S = 3.0
+RETRY_S = 10.0  # delay after a failed poll
+STATUS_TIMEOUT_S = 5.0
 
 
 async def ask_regularly(
-    place: str, operator_folder: str, clock: Clock, told: Callable[[NodeStatus | str], None]
+    location: str, operator_folder: str, clock: Clock, report: Callable[[NodeStatus | str], None]
 ) -> None:
-    """Pass on the status of the cluster at `place`, or why there is none, until cancelled."""
+    """Poll the cluster at `location` until cancelled, and call `report` with each status or error message."""
     while True:
         try:
-            async with await dial(place, operator_folder) as client:
+            async with await dial(location, operator_folder) as client:
                 while True:
-                    async with asyncio.timeout(ANSWER_S):
-                        told(await client.status())
-                    await clock.sleep(LOOK_S)
+                    async with asyncio.timeout(STATUS_TIMEOUT_S):
+                        report(await client.status())
+                    await clock.sleep(POLL_S)
         except (SourceError, DfsError) as error:
-            told(str(error))
+            report(str(error))
         except TimeoutError:
-            told(f"silent for {ANSWER_S:.0f} s")
-        await clock.sleep(AGAIN_S)
+            report(f"silent for {STATUS_TIMEOUT_S:.0f} s")
+        await clock.sleep(RETRY_S)

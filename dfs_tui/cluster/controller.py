@@ -1,4 +1,4 @@
-"""The base of the controllers."""
+"""The base class of the dashboard's controllers, with helpers for dialogs, messages and background tasks."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
 T = TypeVar("T")
-Answer = tuple[str, str, Callable[[], object]]  # its key, its text, and what it does
-REACTION_S = 0.3  # nobody reads a question and answers it in less
+Answer = tuple[str, str, Callable[[], object]]  # a choice in a dialog: its key, its label and its callback
+REACTION_S = 0.3  # a key pressed sooner than this after a dialog opens was not meant as its answer
 
 
 class TaskOrigin(NamedTuple):
-    """What was so when a background task began."""
+    """The state of the app when a background task started, used to decide whether the task may still open a dialog."""
 
     bridge: Bridge
     key_at: float  # when the last key was pressed
@@ -42,20 +42,23 @@ BEGUN: ContextVar[TaskOrigin | None] = ContextVar("begun", default=None)  # None
 
 
 def surroundings() -> dict[str, str]:
-    """The environment for programs of the user. They find `dfs-core`, also if only `make run` knows where it is."""
+    """Return the environment for running the user's programs.
+
+    The directory of `dfs-core` is appended to PATH, because it may be missing there, for example under `make run`.
+    """
     path = [*filter(None, [os.environ.get("PATH")]), str(Path(sys.executable).parent)]
     return {**os.environ, "PATH": os.pathsep.join(path)}
 
 
 class Controller:
-    """A part of the app with its own state. Its methods `do_NAME` carry out the actions of the key table."""
+    """A component of the app with its own state. Its `do_NAME` methods implement the actions defined in `keymap`."""
 
     def __init__(self, app: DfsApp) -> None:
         self.app = app
         self.prepare()
 
     def prepare(self) -> None:
-        """Set the initial state."""
+        """Initialise the controller's state. Subclasses override this instead of `__init__`."""
 
     @property
     def bridge(self) -> Bridge:
@@ -67,13 +70,13 @@ class Controller:
         return self.app.glyphs
 
     def say(self, text: str, level: Level = Level.INFO) -> None:
-        """Show a text in the message line, not in the log."""
+        """Show `text` in the message line without adding it to the log."""
         self.app.status.say(text, level)
 
     def ask(self, dialog: Dialog[T], then: Callable[[T], object], *, missed: str = "") -> None:
-        """Open a dialog, and act upon its answer. Nothing happens if it is closed without one.
+        """Open a dialog and call `then` with the user's answer. Do nothing if the dialog is cancelled.
 
-        The answer is for the cluster that was on screen when the question was asked, not for one attached meanwhile.
+        The answer is discarded if the dashboard has switched to another cluster since the dialog opened.
         """
         bridge = self.bridge
 
@@ -88,53 +91,60 @@ class Controller:
     def confirm(
         self, title: str, text: Sequence[str | Cell], *answers: Answer, danger: bool = False, missed: str = ""
     ) -> None:
-        """Ask a question, and do what was chosen."""
-        acts = {key: act for key, _, act in answers}
+        """Show a confirmation dialog and run the callback of the answer that the user chooses."""
+        callbacks = {key: act for key, _, act in answers}
         dialog = ConfirmDialog(title, text, [answer[:2] for answer in answers], self.glyphs, danger=danger)
-        self.ask(dialog, lambda key: acts[key](), missed=missed)
+        self.ask(dialog, lambda key: callbacks[key](), missed=missed)
 
     def show_dialog(
         self, dialog: Dialog[T], closed: Callable[[T | None], None] | None = None, *, missed: str = ""
     ) -> None:
-        """Open a dialog. `closed` gets its result; None: there is none.
+        """Open a dialog. `closed` is called with its result, or with None if it was cancelled.
 
-        A background task may come to this late, and letters that are typed for something else must not become the
-        answer. So while the user goes on typing, the dialog does not open; `missed` says what to do instead.
+        A background task may call this long after the user started it, and keys typed for something else must not
+        answer the dialog. So if the user has typed in the meantime, the dialog is skipped and the warning `missed` is
+        shown instead.
         """
-        begun = BEGUN.get()
-        if begun is not None and begun.bridge is not self.bridge:
+        origin = BEGUN.get()
+        if origin is not None and origin.bridge is not self.bridge:
             self._say_changed()
-        elif begun is not None and self.is_typing(begun):
-            # In the log as well, because a filter that is being typed hides the message line.
-            text = missed or f'"{dialog.heading}" did not open, because you pressed other keys meanwhile. Try again.'
+        elif origin is not None and self.is_typing(origin):
+            # Log it too, because the filter field hides the message line while the user types in it.
+            text = missed or f'"{dialog.heading}" did not open, because you were pressing other keys. Try again.'
             self.bridge.note(Level.WARNING, text)
         else:
-            if begun is not None and time.monotonic() > begun.key_at + REACTION_S:
+            if origin is not None and time.monotonic() > origin.key_at + REACTION_S:
                 self.app.deaf_until = time.monotonic() + REACTION_S
             main = self.app.main_screen
-            if main.focused is None:  # another window has it; after the dialog, Textual would give it to a hidden list
+            # Another window has the focus. After the dialog, Textual would give it to a hidden table.
+            if main.focused is None:
                 self.app.lists.end_filter_line()
                 main.set_focus(self.app.pane.main_table(), scroll_visible=False)
             self.app.push_screen(dialog, closed)
 
     def _say_changed(self) -> None:
-        self.say("Another cluster is on screen now, so nothing was done.", Level.WARNING)
+        self.say("Nothing was done, because the dashboard has switched to another cluster.", Level.WARNING)
 
-    def is_typing(self, begun: TaskOrigin) -> bool:
-        """Was a key pressed since the task began, or does a dialog or another text field wait for letters?"""
+    def is_typing(self, origin: TaskOrigin) -> bool:
+        """Return whether a key was pressed since the task started, or a dialog or another text field is taking
+        input.
+        """
         focused = self.app.focused
         return (
-            self.app.key_at != begun.key_at
+            self.app.key_at != origin.key_at
             or len(self.app.screen_stack) > 1
-            or (isinstance(focused, Input) and focused is not begun.focused)
+            or (isinstance(focused, Input) and focused is not origin.focused)
         )
 
-    async def lend_terminal(self, words: Sequence[str]) -> int:
-        """Run a program in the terminal. Returns its exit code. Its ctrl+c is not meant for the dashboard."""
+    async def lend_terminal(self, argv: Sequence[str]) -> int:
+        """Suspend the dashboard, run the command `argv` in the terminal, and return its exit code.
+
+        While the command runs, ctrl+c interrupts only the command.
+        """
         with self.app.batch_update(), self.app.suspend():
-            before = signal.signal(signal.SIGINT, lambda *_: None)  # not ignored: the program would inherit that
+            before = signal.signal(signal.SIGINT, lambda *_: None)  # not SIG_IGN, which the program would inherit
             try:
-                process = await asyncio.create_subprocess_exec(*words, env=surroundings())
+                process = await asyncio.create_subprocess_exec(*argv, env=surroundings())
                 return await process.wait()
             finally:
                 signal.signal(signal.SIGINT, before)

@@ -1,7 +1,7 @@
-"""`dfs-tui --demo`: five real nodes with some files, in a temporary folder.
+"""`dfs-tui --demo`: a cluster of five real nodes with sample files, in a temporary directory.
 
-A guard process waits until its standard input closes, which also happens if the dashboard is killed. Then it stops the
-nodes and deletes the folder.
+A guard process cleans up. It waits until its standard input closes, which also happens if the dashboard is killed, and
+then stops the nodes and deletes the directory.
 """
 
 from __future__ import annotations
@@ -25,22 +25,24 @@ from dfs_tui.cluster.source import Clock, SourceError
 from dfs_tui.cluster.types import Level
 
 NODES = 5
-BASE_PORT = 17400  # those of a local cluster that is stopped stay free
+BASE_PORT = 17400  # keeps clear of the ports of a local cluster that is currently stopped
 FILL_S = 120.0
-AT_ONCE = 32
+CONCURRENCY = 32
 DAY_NS = 86400 * 10**9
 WELCOME = """\
-This is a real cluster of five nodes on this machine. It is deleted when you leave.
+This is a real cluster of five nodes on this machine. It is deleted when you quit.
 
-Kill a node (1, K) and watch how its copies are made again. Delete a file (ctrl+d) and take that back (z).
+Kill a node (1, K) and watch the cluster replace its copies. Delete a file (ctrl+d) and undo that (z).
 """
 
 
 class DemoSource(LiveSource):
-    """Nobody is asked about its nodes, because they always end with the dashboard."""
+    """The source for the demo cluster. Its nodes always stop with the dashboard, so quitting does not ask about
+    them.
+    """
 
     def __init__(self, clock: Clock) -> None:
-        """Blocks for a moment."""
+        """Create the temporary directory and start the guard process. Does blocking I/O."""
         root = tempfile.mkdtemp(prefix="dfs-demo-")
         self._guard = subprocess.Popen(
             ["/bin/sh", "-c", 'cat; "$@"; rm -rf "$0"', root, *command("local", "down", "--root", root)],
@@ -58,7 +60,7 @@ class DemoSource(LiveSource):
         try:
             await self.ask(_fill, wait_s=FILL_S)
         except SourceError as error:
-            self._emit(Noted(Level.WARNING, f"Not all files of the demo were stored: {error}"))
+            self._emit(Noted(Level.WARNING, f"Some demo files could not be stored: {error}"))
 
     @property
     def started_here(self) -> tuple[str, ...]:
@@ -75,22 +77,22 @@ async def _fill(client: Client) -> None:
         key, content, days = file
         await client.store(key, content, mtime_ns=time.time_ns() - days * DAY_NS)
 
-    await in_flight(each(await asyncio.to_thread(lambda: list(_files()))), store, AT_ONCE)
+    await in_flight(each(await asyncio.to_thread(lambda: list(_files()))), store, CONCURRENCY)
     for draft in ("Buy milk\n", "Buy milk\nCall Ada\n", "Call Ada\nRepair the bike\n"):
         await client.store("notes/to do.md", draft.encode())
 
 
 def _files() -> Iterator[tuple[str, bytes, int]]:
-    """Keys, contents, and how many days ago they were written."""
+    """Yield the key, the content and the age in days of each sample file."""
     from PIL import Image, ImageOps
 
     yield "welcome.txt", WELCOME.encode(), 0
     sky = Image.linear_gradient("L").resize((900, 600))
     evenings = ("midnightblue", "orange"), ("indigo", "salmon"), ("steelblue", "gold"), ("black", "tomato")
     for number, colours in enumerate(evenings * 3, 1):
-        picture = io.BytesIO()
-        ImageOps.colorize(sky.rotate(number), *colours).save(picture, "JPEG")
-        yield f"photos/{2024 + number // 7}/evening-{number:02}.jpg", picture.getvalue(), 800 - 60 * number
+        image = io.BytesIO()
+        ImageOps.colorize(sky.rotate(number), *colours).save(image, "JPEG")
+        yield f"photos/{2024 + number // 7}/evening-{number:02}.jpg", image.getvalue(), 800 - 60 * number
     for week in range(1, 105):
         year, number = 2024 + week // 53, week % 52 + 1
         yield f"notes/{year}/week-{number:02}.md", f"# Week {number}\n\n- rain\n- a letter\n".encode(), 750 - 7 * week
@@ -98,5 +100,5 @@ def _files() -> Iterator[tuple[str, bytes, int]]:
         table = io.StringIO()
         csv.writer(table).writerows([("day", "for", "amount"), *((day, "bread", day % 4 + 2) for day in range(1, 29))])
         yield f"accounts/{2024 + month // 12}-{month % 12 + 1:02}.csv", table.getvalue().encode(), 730 - 30 * month
-    for number in range(1, 7):  # something to copy when a node is lost
+    for number in range(1, 7):  # large enough that repair has work to do when a node is lost
         yield f"backups/home-{number}.tar", bytes(range(256)) * (number << 13), 200 - 30 * number

@@ -1,4 +1,9 @@
-"""All events that can change the screen. The bridge applies each to what it is about: cluster, transfers, keys, log."""
+"""All events that can change what the dashboard shows.
+
+The bridge applies each event to the state that it concerns: cluster, transfers, keys, activity or log. Recordings
+contain the names of these classes and their fields, so the names must not change. A `link` field holds the name of the
+dashboard's connection to a node.
+"""
 
 from __future__ import annotations
 
@@ -10,35 +15,36 @@ from dfs_tui.cluster.types import Direction, DrainReport, Level, LocalNode, Tran
 
 
 class SourceOpened(msgspec.Struct, frozen=True):
-    """The source knows its cluster."""
+    """The source has identified its cluster and is starting to watch it."""
 
     label: str
-    can_run_nodes: bool  # nodes can be started, stopped, killed and added here
-    attached: str = ""  # the address, socket or folder of the cluster; empty: the dashboard's own
+    can_run_nodes: bool  # the dashboard can start, stop, kill and add nodes
+    attached: str = ""  # address, socket or directory of the cluster; empty for the local cluster
 
 
 class SourceFailed(msgspec.Struct, frozen=True):
-    """The source cannot continue. `text` says what to do."""
+    """The source has failed and cannot continue. `text` is the error message, with advice for the user."""
 
     text: str
 
 
 class LocalNodesListed(msgspec.Struct, frozen=True):
-    """All nodes of the local cluster with the states of their processes."""
+    """The current list of the local cluster's nodes, with the state of each node's process."""
 
     nodes: tuple[LocalNode, ...]
 
 
 class LinkOpened(msgspec.Struct, frozen=True):
-    """A control connection was opened. A report follows."""
+    """A control connection to a node was opened. A status report from the node follows."""
 
     link: str
 
 
 class LinkLost(msgspec.Struct, frozen=True):
-    """A control connection ended or failed. `retry_at` (monotonic) is the next try; negative: there is none.
+    """A control connection to a node was lost or could not be opened.
 
-    `denied`: a node answers there, but refuses this dashboard.
+    `retry_at` is the monotonic time of the next attempt, or negative if none is planned. `denied` is true if the node
+    is reachable but refuses this dashboard.
     """
 
     link: str
@@ -48,51 +54,51 @@ class LinkLost(msgspec.Struct, frozen=True):
 
 
 class LinkDropped(msgspec.Struct, frozen=True):
-    """A link is no longer needed: its node was stopped on purpose or removed."""
+    """A connection is no longer needed, because its node was stopped on purpose or removed."""
 
     link: str
 
 
 class NodeReported(msgspec.Struct, frozen=True):
-    """A node reported its state and that of its peers."""
+    """A node reported its own status and the status of its peers."""
 
     link: str
     report: NodeStatus
 
 
 class WorkersReported(msgspec.Struct, frozen=True):
-    """A node reported some of its background workers. The others have not changed."""
+    """A node reported the status of some of its background workers. Workers that are not listed are unchanged."""
 
     link: str
     workers: tuple[WorkerStatus, ...]
 
 
 class DrainsReported(msgspec.Struct, frozen=True):
-    """All draining nodes."""
+    """The progress of every node that is being drained."""
 
     drains: tuple[DrainReport, ...]
 
 
 class RepairLimitAsked(msgspec.Struct, frozen=True):
-    """The user set the repair limit in bytes a second; -1: it failed or is over."""
+    """The user requested a repair rate limit in bytes per second. -1 withdraws the request, as after a failure."""
 
     bytes_s: int
 
 
 class AccessListed(msgspec.Struct, frozen=True):
-    """All access keys of the cluster, or why they are not known."""
+    """The cluster's S3 access keys were listed. `keys` is an error message if the listing failed."""
 
     keys: tuple[AccessEntry, ...] | str
 
 
 class OperatorsListed(msgspec.Struct, frozen=True):
-    """All operators of the cluster, with names for who invited them."""
+    """The cluster's operators were listed. Each entry identifies the inviter by name."""
 
     operators: tuple[OperatorStatus, ...]
 
 
 class CopiesChosen(msgspec.Struct, frozen=True):
-    """The folders, or single keys, that have a number of copies of their own."""
+    """The folders and keys that override the cluster's number of copies, with the number set for each."""
 
     numbers: dict[str, int]
 
@@ -105,19 +111,19 @@ class TransferReported(msgspec.Struct, frozen=True):
 
 
 class TransferQueued(msgspec.Struct, frozen=True):
-    """The user asked for a transfer."""
+    """The user started a transfer, which is now queued."""
 
     id: str
     direction: Direction
     name: str  # the key, or the common prefix of several
     size_bytes: int
     files: int
-    keys: frozenset[str] = frozenset()  # keys in the reports of nodes that belong to this transfer
-    place: str = ""  # the local source or target
+    keys: frozenset[str] = frozenset()  # node reports about these keys belong to this transfer
+    place: str = ""  # the local source or destination path
 
 
 class TransferAdvanced(msgspec.Struct, frozen=True):
-    """Bytes and files transferred so far. `stored_bytes`: size of the files that are stored completely."""
+    """The progress of a transfer so far. `stored_bytes` is the total size of the files that are completely stored."""
 
     id: str
     done_bytes: int
@@ -126,7 +132,7 @@ class TransferAdvanced(msgspec.Struct, frozen=True):
 
 
 class TransferEnded(msgspec.Struct, frozen=True):
-    """A transfer is over. `text`: the error. `place`: the written path, for people."""
+    """A transfer has ended. `text` is the error, if any, and `place` is the written path in its display form."""
 
     id: str
     state: TransferState
@@ -136,7 +142,7 @@ class TransferEnded(msgspec.Struct, frozen=True):
 
 
 class TransferHeld(msgspec.Struct, frozen=True):
-    """A transfer was paused or continued."""
+    """A transfer was paused or resumed."""
 
     id: str
     paused: bool
@@ -150,7 +156,7 @@ class TransferPrioritised(msgspec.Struct, frozen=True):
 
 
 class FinishedCleared(msgspec.Struct, frozen=True):
-    """The user cleared the transfers that are over."""
+    """The user cleared the finished transfers from the list."""
 
 
 ClusterEvent = (
@@ -180,11 +186,11 @@ TransferEvent = (
 
 
 class KeysRestarted(msgspec.Struct, frozen=True):
-    """The list of keys is read again from the beginning."""
+    """The listing of keys has restarted from the beginning."""
 
 
 class KeysListed(msgspec.Struct, frozen=True):
-    """A part of the list of keys; `complete` with the last one."""
+    """One page of the key listing. `complete` is true on the last page."""
 
     entries: tuple[KeyEntry, ...]
     complete: bool
@@ -197,14 +203,14 @@ class KeyStored(msgspec.Struct, frozen=True):
 
 
 class KeyRemoved(msgspec.Struct, frozen=True):
-    """A key was removed. `version` is the tombstone's; 0: not known."""
+    """A key was removed. `version` is the version number of its tombstone, or 0 if unknown."""
 
     key: str
     version: int = 0
 
 
 class Noted(msgspec.Struct, frozen=True):
-    """A line for the log. An empty `node` is the dashboard itself. `wall_s` 0 means now."""
+    """A line for the log. `node` is empty if it comes from the dashboard itself. A `wall_s` of 0 means now."""
 
     level: Level
     text: str
@@ -213,9 +219,10 @@ class Noted(msgspec.Struct, frozen=True):
 
 
 class ActivityBegun(msgspec.Struct, frozen=True):
-    """An action of the user began. `line` is the equivalent command.
+    """A user action has started. `line` is the equivalent command, which the Activity view shows.
 
-    `again`: the dashboard's own command for it, after a colon, or a text that says what to do instead.
+    `again` is the dashboard command (starting with a colon) that repeats the action, or a text that explains what to do
+    instead.
     """
 
     id: str
@@ -224,14 +231,14 @@ class ActivityBegun(msgspec.Struct, frozen=True):
 
 
 class ActivityAdvanced(msgspec.Struct, frozen=True):
-    """How far an action is."""
+    """A progress update for a running user action."""
 
     id: str
     text: str
 
 
 class ActivityEnded(msgspec.Struct, frozen=True):
-    """The result of an action."""
+    """A user action has ended with the given outcome."""
 
     id: str
     outcome: str

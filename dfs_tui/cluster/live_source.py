@@ -1,9 +1,9 @@
-"""LiveSource: a real cluster, through a link to each node that can be reached from here.
+"""The source for a running cluster, with a connection (`NodeLink`) to each node that the dashboard watches.
 
-There are two kinds. For the local cluster, the dashboard can start and stop processes, and has a link to every running
-node. For any other cluster, there is one link to one node. Keys are listed through any link, because all nodes have the
-same catalog, and listed again after events were missed. Nodes count copies only on request, so the source asks after
-changes, and for small clusters also regularly.
+For the local cluster, the dashboard can start and stop processes and connects to every running node. For any other
+cluster, it connects to a single node. Keys are listed through any connection, because all nodes have the same catalog,
+and are listed again after events were missed. Nodes count the copies of keys only on request, so the source requests
+counts after changes, and in small clusters also periodically.
 """
 
 from __future__ import annotations
@@ -42,72 +42,72 @@ from dfs_tui.cluster.source import (
 from dfs_tui.cluster.state import SAFE
 from dfs_tui.cluster.types import DrainReport, Level, LocalNode, ProcessState
 
-DRAIN_LOOK_S = 1.0
+DRAIN_POLL_S = 1.0
 R = TypeVar("R")
-Ask = Callable[[], Awaitable[LayoutFound]]
+GetLayout = Callable[[], Awaitable[LayoutFound]]
 
 
 class DrainMonitor:
-    """Reports the progress of draining nodes. It asks for the layout regularly while a node drains.
+    """Reports the progress of draining nodes by polling the cluster layout while any node drains.
 
-    `ask` returns the layout; `named` replaces node ids in a text by names.
+    `get_layout` fetches the layout. `resolve_names` replaces the node ids in a text with names.
     """
 
-    def __init__(self, ask: Ask, clock: Clock, named: Callable[[str], str]) -> None:
-        self._ask, self._clock, self._named = ask, clock, named
-        self._look = asyncio.Event()
-        self._said: set[str] = set()  # nodes that were reported as empty
+    def __init__(self, get_layout: GetLayout, clock: Clock, resolve_names: Callable[[str], str]) -> None:
+        self._get_layout, self._clock, self._resolve_names = get_layout, clock, resolve_names
+        self._poll_due = asyncio.Event()
+        self._reported_empty: set[str] = set()  # nodes that were reported as empty
 
     def look(self) -> None:
-        """Look now, because draining may have begun or ended."""
-        self._look.set()
+        """Trigger a poll now, because a drain may have started or ended."""
+        self._poll_due.set()
 
     def heard(self, event: events.SourceEvent) -> None:
-        """Nodes report each other's state, so an event may show that draining began."""
+        """Trigger a poll if `event` is a status report that lists a draining node."""
         if isinstance(event, events.NodeReported) and any(
             peer.member_state == "draining" for peer in event.report.peers
         ):
-            self._look.set()
+            self._poll_due.set()
 
     async def run(self, emit: Emit) -> None:
-        """Report until cancelled. If no node answers, it reports nothing; the links say why."""
-        told = False
+        """Emit drain progress until cancelled. Failed polls are ignored, because the connections report the cause."""
+        was_draining = False
         while True:
-            await self._look.wait()
-            self._look.clear()
+            await self._poll_due.wait()
+            self._poll_due.clear()
             again = True
             with suppress(SourceError):
                 drains = tuple(
                     DrainReport(node.node, node.held_chunks if node.held_chunks >= 0 else node.chunks)
-                    for node in (await self._ask()).nodes
+                    for node in (await self._get_layout()).nodes
                     if node.state == "draining"
                 )
-                if drains or told:
+                if drains or was_draining:
                     emit(events.DrainsReported(drains))
-                again = told = bool(drains)
-                self._say(drains, emit)
+                again = was_draining = bool(drains)
+                self._report_empty(drains, emit)
             if again:
-                await self._clock.sleep(DRAIN_LOOK_S)
-                self._look.set()
+                await self._clock.sleep(DRAIN_POLL_S)
+                self._poll_due.set()
 
-    def _say(self, drains: tuple[DrainReport, ...], emit: Emit) -> None:
+    def _report_empty(self, drains: tuple[DrainReport, ...], emit: Emit) -> None:
         empty = {drain.node for drain in drains if drain.left == 0}
-        for node in sorted(empty - self._said):
-            emit(events.Noted(Level.INFO, f"{self._named(short_id(node))} is {SAFE}"))
-        self._said = empty
+        for node in sorted(empty - self._reported_empty):
+            emit(events.Noted(Level.INFO, f"{self._resolve_names(short_id(node))} is {SAFE}"))
+        self._reported_empty = empty
 
 
-LOOK_S = 0.5  # between two looks at the local processes
-QUIET_LOOK_S = 2.0  # while all run and a link reports changes
+POLL_S = 0.5  # interval for polling the local node processes
+QUIET_POLL_S = 2.0  # the same while all nodes run and a connection reports changes
 PAGE = 1000
-COUNT_PAUSE_S = 1.0  # after a change, before copies are counted, because changes come in bursts
+COUNT_PAUSE_S = 1.0  # delay between a change and counting copies, because changes come in bursts
 COUNT_AGAIN_S = 20.0
 COUNTED_KEYS_MAX = 5000  # with more keys, copies are only counted on request
-ATTACHED = "node"  # the only link of a cluster that is not this dashboard's own
+ATTACHED = "node"  # name of the only connection to a cluster whose nodes this dashboard does not manage
 
 
 class LiveSource(Source):
-    """A real cluster. Created in `places`."""
+    """The source for a running cluster. The functions in `connect` create it."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class LiveSource(Source):
         dial: Callable[[], Awaitable[Client]] | None = None,
         start: bool = True,
     ) -> None:
-        """Either the local `cluster`, see `places.local`, or the one of the node that `dial` connects to."""
+        """Watch either the local `cluster` (see `connect.local`) or the cluster of the node that `dial` connects to."""
         self._clock = clock
         self._label = label
         self._nodes_wanted = nodes
@@ -128,19 +128,19 @@ class LiveSource(Source):
         self._dial = dial
         self._start = start
         self._emit: Emit = lambda _: None
-        self._look_now = asyncio.Event()
-        self._supervisor = Supervisor(cluster, self._look_now.set, self._close_link) if cluster is not None else None
+        self._poll_now = asyncio.Event()
+        self._supervisor = Supervisor(cluster, self._poll_now.set, self._close_link) if cluster is not None else None
         self._start_task: asyncio.Task[None] | None = None
         self._links: dict[str, NodeLink] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._attached_name = ""
-        self._names: dict[str, str] = {}  # names of nodes, by their ids
+        self._names: dict[str, str] = {}  # node names by id
         self._list_keys = asyncio.Event()
-        self._listed_with: Client | None = None  # reports every change since the keys were listed
+        self._listed_with: Client | None = None  # has reported every change since the keys were listed
         self._count_copies = asyncio.Event()
-        self._copies_found: Sequence[int] = ()  # chunks by copies, as the leader counted them last
-        self._copies_chosen: dict[str, int] = {}
-        self._drains = DrainMonitor(lambda: self.ask(lambda client: client.layout()), clock, self._named)
+        self._copies_found: Sequence[int] = ()  # the leader's latest count of chunks by number of copies
+        self._folder_copies: dict[str, int] = {}
+        self._drains = DrainMonitor(lambda: self.ask(lambda client: client.layout()), clock, self._resolve_names)
 
     # -- watching
 
@@ -157,45 +157,48 @@ class LiveSource(Source):
                 return
             if self._start:
                 self._start_task = group.create_task(self._bring_up(self._supervisor), name="up")
-            await self._look_after(group, self._supervisor)
+            await self._poll_processes(group, self._supervisor)
 
     async def _bring_up(self, supervisor: Supervisor) -> None:
-        """Start the cluster. If this is cancelled, all nodes that it started are stopped."""
+        """Start the local cluster. If this is cancelled, stop the nodes that it has started."""
         try:
             await supervisor.bring_up(self._nodes_wanted, self._base_port)
         except asyncio.CancelledError:
             await supervisor.stop_started()
             raise
         except SourceError as error:
-            self._emit(events.Noted(Level.ERROR, f"The local cluster is not complete: {error}"))
+            self._emit(events.Noted(Level.ERROR, f"The local cluster did not start completely: {error}"))
             if not self._links:
                 self._emit(events.SourceFailed(str(error)))
 
-    async def _look_after(self, group: asyncio.TaskGroup, supervisor: Supervisor) -> None:
+    async def _poll_processes(self, group: asyncio.TaskGroup, supervisor: Supervisor) -> None:
         before: tuple[LocalNode, ...] = ()
-        trouble = ""
+        last_error = ""
         while True:
-            self._look_now.clear()
+            self._poll_now.clear()
             try:
                 nodes = await supervisor.look()
             except SourceError as error:
-                if str(error) != trouble:
-                    trouble = str(error)
-                    self._emit(events.Noted(Level.ERROR, trouble))
+                if str(error) != last_error:
+                    last_error = str(error)
+                    self._emit(events.Noted(Level.ERROR, last_error))
             else:
-                trouble = ""
+                last_error = ""
                 if nodes != before:
                     before = nodes
                     self._emit(events.LocalNodesListed(nodes))
                 self._adjust_links(group, nodes)
             try:
-                async with asyncio.timeout(QUIET_LOOK_S if self._is_quiet(before) else LOOK_S):
-                    await self._look_now.wait()
+                async with asyncio.timeout(QUIET_POLL_S if self._is_quiet(before) else POLL_S):
+                    await self._poll_now.wait()
             except TimeoutError:
                 continue
 
     def _is_quiet(self, nodes: Sequence[LocalNode]) -> bool:
-        """Will the links report the next change? They notice a node that ends, and its peers notice one that starts."""
+        """Return whether the connections will report the next process change, so that polling can slow down.
+
+        A connection notices when its node exits, and peers notice when a node starts.
+        """
         return bool(self._clients()) and all(node.state is ProcessState.RUNNING for node in nodes)
 
     def _adjust_links(self, group: asyncio.TaskGroup, nodes: Sequence[LocalNode]) -> None:
@@ -212,17 +215,17 @@ class LiveSource(Source):
         link = NodeLink(
             name,
             control,
-            emit=self._heard,
+            emit=self._handle_event,
             clock=self._clock,
             keys_moved=self._count_copies.set,
-            nodes_moved=self._nodes_moved,
-            named=self._named,
+            nodes_moved=self._nodes_changed,
+            named=self._resolve_names,
             dial=self._dial,
         )
         self._links[name] = link
         self._tasks[name] = group.create_task(link.run(), name=f"link {name}")
 
-    def _heard(self, event: events.SourceEvent) -> None:
+    def _handle_event(self, event: events.SourceEvent) -> None:
         self._drains.heard(event)
         if isinstance(event, events.NodeReported) and event.report.copies_found != self._copies_found:
             self._copies_found = event.report.copies_found
@@ -240,12 +243,12 @@ class LiveSource(Source):
             del self._links[name]
             self._tasks.pop(name).cancel()
 
-    def _nodes_moved(self) -> None:
+    def _nodes_changed(self) -> None:
         self._count_copies.set()
         self._list_keys.set()
-        self._look_now.set()
+        self._poll_now.set()
 
-    def _named(self, text: str) -> str:
+    def _resolve_names(self, text: str) -> str:
         return with_names(text, self._names)
 
     # -- keys
@@ -254,26 +257,34 @@ class LiveSource(Source):
         return [link.client for link in self._links.values() if link.client is not None]
 
     def _client(self, link: str = "") -> Client:
-        """Any client, or the one of this link."""
+        """Return the client of the connection named `link`, or any connected client if `link` is empty.
+
+        Raises SourceError if there is no such client.
+        """
         if link:
-            there = self._links.get(link)
-            if there is None or there.client is None:
+            node_link = self._links.get(link)
+            if node_link is None or node_link.client is None:
                 raise SourceError(f"{link} does not answer")
-            return there.client
+            return node_link.client
         clients = self._clients()
         if not clients:
             raise SourceError("no node answers; start one, then try again")
         return clients[0]
 
     def _any_client(self) -> Client:
-        """Any client, for a transfer that goes on after a lost link. PeerUnreachable: there is none at the moment."""
+        """Return any connected client, so that a transfer can resume after a lost connection.
+
+        Raises PeerUnreachable if no node is connected at the moment.
+        """
         try:
             return self._client()
         except SourceError as error:
             raise PeerUnreachable(THE_NODE, str(error)) from error
 
     async def _keep_listing(self) -> None:
-        """List all keys when a link comes up, unless another link has reported all changes since the last listing."""
+        """List all keys whenever a connection opens or closes, unless an open one has reported every change since the
+        last listing.
+        """
         while True:
             await self._list_keys.wait()
             self._list_keys.clear()
@@ -304,7 +315,7 @@ class LiveSource(Source):
                 return
 
     async def _keep_counting(self) -> None:
-        """Count copies after changes, and regularly in small clusters."""
+        """Refresh the copy counts of keys shortly after each change and periodically, until cancelled."""
         while True:
             try:
                 async with asyncio.timeout(COUNT_AGAIN_S):
@@ -316,15 +327,15 @@ class LiveSource(Source):
             clients = self._clients()
             if not clients:
                 continue
-            with suppress(SourceError):  # an older node knows no such numbers
+            with suppress(SourceError):  # older nodes do not support per-folder numbers of copies
                 chosen = await self.ask(copies_chosen)
-                if chosen != self._copies_chosen:
-                    self._copies_chosen = chosen
+                if chosen != self._folder_copies:
+                    self._folder_copies = chosen
                     self._emit(events.CopiesChosen(chosen))
             try:
                 await self._count(clients[0])
             except SourceError:
-                self._count_copies.set()  # the link reports what is wrong
+                self._count_copies.set()  # try again; the connection reports the cause
                 await self._clock.sleep(COUNT_AGAIN_S)
 
     async def _count(self, client: Client) -> None:
@@ -348,7 +359,7 @@ class LiveSource(Source):
                 link.stop_retrying()
             return
         self._listed_with = None
-        for event in (self._list_keys, self._count_copies, self._look_now):
+        for event in (self._list_keys, self._count_copies, self._poll_now):
             event.set()
         self._drains.look()
         for link in self._links.values():
@@ -356,7 +367,7 @@ class LiveSource(Source):
 
     async def manage(self, act: Callable[[Supervisor], Awaitable[R]]) -> R:
         if self._supervisor is None:
-            raise SourceError("the nodes of this cluster were not started here")
+            raise SourceError("this dashboard does not manage the nodes of this cluster")
         return await act(self._supervisor)
 
     @property
@@ -364,7 +375,8 @@ class LiveSource(Source):
         return self._supervisor.started_here if self._supervisor is not None else ()
 
     async def close(self, *, stop_nodes: bool) -> None:
-        if self._start_task is not None and not self._start_task.done():  # nodes that are to continue are started first
+        # Let a start in progress finish if the nodes are to keep running.
+        if self._start_task is not None and not self._start_task.done():
             if stop_nodes:
                 self._start_task.cancel()
             await asyncio.wait([self._start_task])
@@ -374,13 +386,13 @@ class LiveSource(Source):
             await self._supervisor.stop_started()
 
     async def ask(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
-        client = self._client(link)  # if no node answers, this fails at once
+        client = self._client(link)  # fails immediately if no node is connected
         try:
             if wait_s is None:
                 return await lasting(lambda: use(self._any_client()))
             async with asyncio.timeout(wait_s):
                 return await use(client)
         except DfsError as error:
-            raise failure(error, self._named(str(error))) from error
+            raise failure(error, self._resolve_names(str(error))) from error
         except TimeoutError:
             raise Unanswered(f"no answer within {wait_s:.0f} s") from None

@@ -1,6 +1,6 @@
-"""Folders and files of this machine.
+"""Access to local files and directories.
 
-All access runs in threads with a deadline, because a path may be on a disk that does not answer.
+Every operation runs in a thread with a timeout, because a path may be on a disk that hangs.
 """
 
 from __future__ import annotations
@@ -20,32 +20,34 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.widgets.path_completion import free_name
 
 DISK_TIMEOUT_S = 5.0
-READ_S = 20.0  # for very many files
-LOOKS_MAX = 200  # threads at once; if so many hang, no more are started
-_looks: set[threading.Thread] = set()  # some may have ended since
+READ_S = 20.0  # timeout for operations on very many files
+THREADS_MAX = 200  # limit on concurrent threads; once this many hang, no more are started
+_threads: set[threading.Thread] = set()  # may include threads that have finished
 R = TypeVar("R")
 
 
 async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
-    """Run blocking `work` in a thread of its own. SourceError: it did not end in time.
+    """Run the blocking function `work` in a new thread and return its result.
 
-    A thread that hangs in the kernel cannot be stopped. It is a daemon thread, so it does not keep the process alive.
-    Each letter of a path on a dead disk starts one, so their number is limited: SourceError as well if too many hang.
+    A thread that hangs in the kernel cannot be stopped, so it is a daemon thread and does not keep the process alive.
+    Each character typed into a path on a dead disk starts another thread, so their number is limited.
+
+    Raises SourceError if `work` times out or too many threads already hang.
     """
-    _looks.difference_update([thread for thread in _looks if not thread.is_alive()])
-    if len(_looks) >= LOOKS_MAX:
+    _threads.difference_update([thread for thread in _threads if not thread.is_alive()])
+    if len(_threads) >= THREADS_MAX:
         raise SourceError("a disk of this machine does not answer; avoid paths on it, or restart the dashboard")
     ended: Future[R] = Future()
-    ended.set_running_or_notify_cancel()  # the deadline cannot cancel it
+    ended.set_running_or_notify_cancel()  # so that the timeout cannot cancel the future
 
     def run() -> None:
         try:
             ended.set_result(work())
-        except Exception as error:  # noqa: BLE001 - it is raised where it is waited for
+        except Exception as error:  # noqa: BLE001 - re-raised in the task that awaits the future
             ended.set_exception(error)
 
     thread = threading.Thread(target=run, name="disk", daemon=True)
-    _looks.add(thread)
+    _threads.add(thread)
     thread.start()
     try:
         async with asyncio.timeout(timeout_s):
@@ -55,15 +57,15 @@ async def with_deadline(timeout_s: float, work: Callable[[], R]) -> R:
 
 
 def given_path(text: str) -> Path:
-    """A typed path with the home folder in place of a tilde. SourceError: no home folder is known."""
+    """Return `text` as a path, with a leading tilde expanded. Raises SourceError if the home directory is unknown."""
     try:
         return Path(text).expanduser()
     except RuntimeError:
-        raise SourceError(f"{text}: no home folder is known; give the whole path") from None
+        raise SourceError(f"{text}: the home directory is unknown; give the full path") from None
 
 
 def read_moment(text: str) -> float | str:
-    """A moment as users write it, in seconds since 1970; a text says what is wrong."""
+    """Parse a point in time that the user typed. Return it in seconds since 1970, or an error message if invalid."""
     from dfs_core.client import InvalidInput
     from dfs_core.client.timespec import parse_moment
 
@@ -73,90 +75,102 @@ def read_moment(text: str) -> float | str:
         return str(error)
 
 
-async def list_folder(folder: str) -> tuple[str, ...]:
-    """The names in `folder`, folders with a slash at the end; empty if it cannot be read."""
+async def list_folder(directory: str) -> tuple[str, ...]:
+    """Return the names in a local directory, with a trailing slash on subdirectories, or nothing if it is
+    unreadable.
+    """
     with contextlib.suppress(SourceError):
-        return await with_deadline(DISK_TIMEOUT_S, lambda: _list_folder(folder))
+        return await with_deadline(DISK_TIMEOUT_S, lambda: _list_directory(directory))
     return ()
 
 
-async def is_folder(place: str) -> bool:
-    """Is this a folder? False if the disk does not answer."""
+async def is_folder(path: str) -> bool:
+    """Return whether `path` is a local directory. Returns False if the disk does not respond in time."""
     with contextlib.suppress(SourceError):
-        return await with_deadline(DISK_TIMEOUT_S, lambda: given_path(place).is_dir())
+        return await with_deadline(DISK_TIMEOUT_S, lambda: given_path(path).is_dir())
     return False
 
 
 async def existing(paths: Sequence[str]) -> list[str]:
-    """Those of these paths where something is. SourceError: the disk does not answer."""
+    """Return the members of `paths` that exist. Raises SourceError if the disk does not respond in time."""
     return await with_deadline(READ_S, lambda: [path for path in paths if os.path.lexists(path)])
 
 
 async def target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool = False) -> str:
-    """The path to write a file or `folder` called `name` to, if the user typed `typed`. Creates the folder around it.
+    """Return the local path for downloading the file `name` to the destination `typed`, and create its parent
+    directory.
 
-    A folder, or a path with a slash at the end, means "into it". With NUMBER, a new folder is created if one exists;
-    files get their numbers when they are written. SourceError: the folder cannot be created or written to, or
-    something else than a file is in the way.
+    `folder` is true if `name` is a folder rather than a file. If `typed` is a directory or ends with a slash, the path
+    is inside it. With IfExists.NUMBER, a folder gets a new directory, numbered if its name is taken; files are numbered
+    later, when they are written.
+
+    Raises SourceError if the parent directory cannot be created or written to, or an entry of another type is in the
+    way.
     """
     return await with_deadline(DISK_TIMEOUT_S, lambda: _target_for(typed, name, if_exists, folder=folder))
 
 
-def local_names(place: str, base: str, leaf: str) -> tuple[str, str]:
-    """The local names of the folder and the file that a key was made from.
+def local_names(directory: str, base: str, leaf: str) -> tuple[str, str]:
+    """Return the local directory and file name for a download, with the parts that come from a key mapped to file
+    names.
 
-    The part of `place` below `base` comes from the key, as `leaf` does. The rest was typed.
+    `leaf` and the part of `directory` after `base` come from the key. The rest of `directory` was typed by the user and
+    stays unchanged.
     """
-    typed, below = (base, place[len(base) :]) if base and place.startswith(base) else (place, "")
+    typed, below = (base, directory[len(base) :]) if base and directory.startswith(base) else (directory, "")
     return typed + "/".join(file_name(part) for part in below.split("/")), file_name(leaf)
 
 
 async def write_file(path: str, text: str) -> str:
-    """Write a small new file, with a number if one exists. Returns its path. SourceError: the disk refuses it; then
-    nothing remains.
+    """Write `text` to a new file and return its path. A number is added to the name if it is taken.
+
+    Raises SourceError if the write fails, in which case no partial file remains.
     """
     return await with_deadline(DISK_TIMEOUT_S, lambda: _write_file(Path(path), text))
 
 
-def _list_folder(folder: str) -> tuple[str, ...]:
+def _list_directory(directory: str) -> tuple[str, ...]:
     try:
-        with os.scandir(folder) as entries:
+        with os.scandir(directory) as entries:
             return tuple(entry.name + ("/" if entry.is_dir() else "") for entry in entries)
     except OSError:
         return ()
 
 
 def _target_for(typed: str, name: str, if_exists: IfExists, *, folder: bool) -> str:
-    above, leaf = _folder_for(typed, name)
-    path = above / leaf
+    parent, leaf = _prepare_directory(typed, name)
+    path = parent / leaf
     try:
         if if_exists is IfExists.NUMBER:
             while path.is_dir() or (folder and os.path.lexists(path)):
-                path = above / free_name(leaf, {entry.name for entry in above.iterdir()})
+                path = parent / free_name(leaf, {entry.name for entry in parent.iterdir()})
             if folder:
                 path.mkdir()
         elif path.exists() and not (path.is_dir() if folder else path.is_file()):
-            what = "a folder" if path.is_dir() else "a file" if path.is_file() else "no regular file"
-            raise SourceError(f"{path}: there is {what}, which is not replaced; choose another place")
+            what = "a directory" if path.is_dir() else "a file" if path.is_file() else "a special file"
+            raise SourceError(f"{path}: {what} is in the way and is not replaced; choose another destination")
     except OSError as error:
         raise SourceError(f"{path}: {error.strerror or error}") from error
     return str(path)
 
 
-def _folder_for(typed: str, name: str) -> tuple[Path, str]:
-    """The folder, created and writable, and the file's name in it."""
+def _prepare_directory(typed: str, name: str) -> tuple[Path, str]:
+    """Return the destination directory and the file name in it, after creating the directory if necessary.
+
+    Raises SourceError if the directory cannot be created or is not writable.
+    """
     wanted = given_path(typed).absolute()
-    into_folder = typed.endswith("/") or wanted.is_dir()
-    folder, leaf = (wanted, name) if into_folder else (wanted.parent, wanted.name)
+    into_directory = typed.endswith("/") or wanted.is_dir()
+    directory, leaf = (wanted, name) if into_directory else (wanted.parent, wanted.name)
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        directory.mkdir(parents=True, exist_ok=True)
     except (FileExistsError, NotADirectoryError) as error:
-        raise SourceError(f"{folder}: a part of this path is a file; choose another place") from error
+        raise SourceError(f"{directory}: a part of this path is a file; choose another destination") from error
     except OSError as error:
-        raise SourceError(f"{folder}: {error.strerror or error}") from error
-    if not os.access(folder, os.W_OK):
-        raise SourceError(f"{folder}: not writable; choose another place")
-    return folder, leaf
+        raise SourceError(f"{directory}: {error.strerror or error}") from error
+    if not os.access(directory, os.W_OK):
+        raise SourceError(f"{directory}: not writable; choose another destination")
+    return directory, leaf
 
 
 def _write_file(wanted: Path, text: str) -> str:

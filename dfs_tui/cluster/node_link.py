@@ -1,7 +1,7 @@
-"""NodeLink watches one node. When the node is gone, it reports that and dials again until cancelled.
+"""The dashboard's connection to one node, which reports the node's events and reconnects until cancelled.
 
-A watched node sends something at least every QUIET_S seconds, so the link ends after SILENCE_S without a message. Every
-wait has a deadline.
+A watched node sends a message at least every QUIET_S seconds, so the connection counts as lost after SILENCE_S without
+one. Every wait for the node has a timeout.
 """
 
 from __future__ import annotations
@@ -48,17 +48,17 @@ from dfs_tui.cluster.events import TransferReported as ReportedTransfer
 from dfs_tui.cluster.source import Clock, Emit
 from dfs_tui.cluster.types import Level
 
-WATCH_S = 0.5  # a status is sent at least this often
-QUIET_S = 2.0  # also if nothing has changed, to show that the node lives
+WATCH_S = 0.5  # interval of status reports
+QUIET_S = 2.0  # interval while nothing changes, as a heartbeat
 SILENCE_S = 5.0
 DIAL_S = 3.0
 BACKOFF_FIRST_S, BACKOFF_MAX_S = 0.5, 10.0
-NEVER = -1.0  # in place of the time of the next try
-DENIED = (NotAdmitted, NotAllowed, ConfigError)  # there is no certificate, or not an accepted one
+NEVER = -1.0  # value of `retry_at` when no retry is planned
+DENIED = (NotAdmitted, NotAllowed, ConfigError)  # the operator certificate is missing or was rejected
 
 
 class NodeLink:
-    """Keep one node watched until cancelled. `client` is set while the link is up."""
+    """Watches one node and reconnects with backoff. `client` is set while the connection is open."""
 
     def __init__(
         self,
@@ -72,26 +72,26 @@ class NodeLink:
         named: Callable[[str], str],
         dial: Callable[[], Awaitable[Client]] | None = None,
     ) -> None:
-        """`dial`: connects to the node, if not through the socket `control`.
+        """Prepare a connection through `dial`, or through the control socket `control` if `dial` is None.
 
-        `keys_moved` is called when copies may have changed or events were missed, `nodes_moved` when a node came or
-        went. `named` replaces node ids in a text by names.
+        `keys_changed` is called when copy counts may have changed or events were missed, and `nodes_changed` when a
+        node connects or disconnects. `resolve_names` replaces the node ids in a text with names.
         """
         self.name = name
         self.control = control
         self.client: Client | None = None
         self._emit = emit
         self._clock = clock
-        self._keys_moved = keys_moved
-        self._nodes_moved = nodes_moved
-        self._named = named
-        self._hurried = asyncio.Event()
-        self._halted = asyncio.Event()
-        self._knows_past = False  # a dashboard that was opened again shows what happened before
+        self._keys_changed = keys_moved
+        self._nodes_changed = nodes_moved
+        self._resolve_names = named
+        self._retry_requested = asyncio.Event()
+        self._retries_stopped = asyncio.Event()
+        self._has_history = False  # the first watch also fetches the events from before the dashboard started
         self._dial = dial or (lambda: Client.connect(self.control, timeout_s=DIAL_S))
 
     async def run(self) -> None:
-        """Dial, watch, dial again. If cancelled, the link is closed and a LinkDropped is sent."""
+        """Connect to the node, watch it and reconnect in a loop. When cancelled, disconnect and emit LinkDropped."""
         backoff_s = BACKOFF_FIRST_S
         try:
             while True:
@@ -102,9 +102,9 @@ class NodeLink:
                         self.client = client
                         was_up = True
                         self._emit(LinkOpened(self.name))
-                        self._nodes_moved()
+                        self._nodes_changed()
                         backoff_s = BACKOFF_FIRST_S
-                        self._halted.clear()
+                        self._retries_stopped.clear()
                         await self._watch(client)
                 except DfsError as error:
                     reason, denied = str(error), isinstance(error, DENIED)
@@ -114,36 +114,36 @@ class NodeLink:
                     self.client = None
                 self._emit(LinkLost(self.name, reason, self._clock.now() + backoff_s, denied))
                 if was_up:
-                    why = reason.removeprefix("the node: ")  # its name stands in front
+                    why = reason.removeprefix("the node: ")  # the log line already starts with the node's name
                     self._emit(Noted(Level.WARNING, f"does not answer any more: {why}", self.name))
-                self._nodes_moved()
-                await self._rest(backoff_s)
-                if self._halted.is_set():
+                self._nodes_changed()
+                await self._wait_for_retry(backoff_s)
+                if self._retries_stopped.is_set():
                     self._emit(LinkLost(self.name, reason, NEVER, denied))
-                    await self._hurried.wait()
-                    self._halted.clear()
+                    await self._retry_requested.wait()
+                    self._retries_stopped.clear()
                     backoff_s = BACKOFF_FIRST_S
                 backoff_s = min(backoff_s * 2, BACKOFF_MAX_S)
         finally:
             self._emit(LinkDropped(self.name))
 
     def retry_now(self) -> None:
-        """Dial at once if the link waits for the next try, or had stopped dialling."""
-        self._halted.clear()
-        self._hurried.set()
+        """Reconnect immediately if the connection is waiting to retry or retries were stopped."""
+        self._retries_stopped.clear()
+        self._retry_requested.set()
 
     def stop_retrying(self) -> None:
-        """Stop dialling until `retry_now`. Does not affect an open link or a dial under way."""
+        """Stop reconnecting until `retry_now` is called. An open connection or a running attempt is not affected."""
         if self.client is None:
-            self._hurried.clear()
-            self._halted.set()
+            self._retry_requested.clear()
+            self._retries_stopped.set()
 
-    async def _rest(self, seconds: float) -> None:
-        """Return after this time, or earlier if `retry_now` or `stop_retrying` was called."""
-        self._hurried.clear()
+    async def _wait_for_retry(self, seconds: float) -> None:
+        """Sleep for `seconds`, or until `retry_now` or `stop_retrying` is called."""
+        self._retry_requested.clear()
         waits = {
             asyncio.create_task(wait)
-            for wait in (self._clock.sleep(seconds), self._hurried.wait(), self._halted.wait())
+            for wait in (self._clock.sleep(seconds), self._retry_requested.wait(), self._retries_stopped.wait())
         }
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -151,8 +151,8 @@ class NodeLink:
             for wait in waits:
                 wait.cancel()
 
-    async def _ask_workers(self, client: Client) -> None:
-        """Ask for the state of the workers; later, events report changes. An older node may not support this."""
+    async def _fetch_workers(self, client: Client) -> None:
+        """Fetch and emit the status of all of the node's workers. Do nothing if the node is too old to support this."""
         try:
             async with asyncio.timeout(SILENCE_S):
                 workers = await client.workers()
@@ -161,70 +161,74 @@ class NodeLink:
         self._emit(WorkersReported(self.name, tuple(map(self._worker, workers))))
 
     def _worker(self, worker: WorkerStatus) -> WorkerStatus:
-        return replace(worker, last_error=self._named(worker.last_error), detail=self._named(worker.detail))
+        return replace(
+            worker, last_error=self._resolve_names(worker.last_error), detail=self._resolve_names(worker.detail)
+        )
 
-    async def _ask_alerts(self, client: Client) -> None:
-        """Add what people were told before the dashboard looked. Vaults and older nodes do not know."""
+    async def _fetch_alerts(self, client: Client) -> None:
+        """Add the alerts that the node has already sent to the log. Vaults and older nodes cannot list them."""
         with suppress(DfsError):
             async with asyncio.timeout(SILENCE_S):
                 for message in (await client.alerts()).sent:
-                    self._emit(Noted(Level.INFO, self._named(message.line), self.name, message.at_ms / 1000))
+                    self._emit(Noted(Level.INFO, self._resolve_names(message.line), self.name, message.at_ms / 1000))
 
     async def _watch(self, client: Client) -> None:
-        events = client.watch(WATCH_S, QUIET_S, recorded=not self._knows_past)
-        self._knows_past = True
-        missed = True  # worker changes were missed: before the first event, or when events were dropped
+        events = client.watch(WATCH_S, QUIET_S, recorded=not self._has_history)
+        self._has_history = True
+        missed = True  # worker changes may have been missed before the first event, or when events were dropped
         try:
             while True:
                 async with asyncio.timeout(SILENCE_S):
                     event = await anext(events, None)
                 if event is None:
                     return
-                self._take(event)
+                self._handle_event(event)
                 if missed or isinstance(event, EventsDropped):
-                    await self._ask_workers(client)
-                    await self._ask_alerts(client)
+                    await self._fetch_workers(client)
+                    await self._fetch_alerts(client)
                     missed = False
         finally:
             await events.aclose()
 
-    def _take(self, event: object) -> None:
+    def _handle_event(self, event: object) -> None:
         match event:
             case StatusReported(status=status):
-                self._emit(NodeReported(self.name, with_names(status, self._named)))
+                self._emit(NodeReported(self.name, with_names(status, self._resolve_names)))
             case WorkerReported(worker=worker):
                 self._emit(WorkersReported(self.name, (self._worker(worker),)))
             case TransferReported(transfer=Transfer(key=key)) | KeyChanged(entry=KeyEntry(key=key)) if is_folder_key(
                 key
             ):
-                pass  # a folder entry; there is no file to show
+                pass  # a folder marker, which is not shown as a file
             case TransferReported(transfer=transfer):
                 self._emit(ReportedTransfer(self.name, transfer))
             case KeyChanged(entry=entry) if entry.removed:
                 self._emit(KeyRemoved(entry.key, entry.version))
             case KeyChanged(entry=entry):
                 self._emit(KeyStored(entry))
-                self._keys_moved()
+                self._keys_changed()
             case EventRecorded():
-                text = self._named(event.text)
+                text = self._resolve_names(event.text)
                 self._emit(Noted(_LEVELS.get(event.level, Level.WARNING), text, self.name, event.wall_ms / 1000))
             case EventsDropped():
-                self._keys_moved()
+                self._keys_changed()
             case PeerConnected() | PeerLost():
-                self._nodes_moved()
+                self._nodes_changed()
             case _:
-                pass  # sent by a newer node
+                pass  # an unknown event from a newer node
 
 
 _LEVELS = {level.value: level for level in Level}
-Named = Callable[[str], str]  # replaces node ids in a text by names
+NameResolver = Callable[[str], str]  # replaces the node ids in a text with names
 
 
-def with_names(status: NodeStatus, named: Named) -> NodeStatus:
-    """The status with names in its texts, without transfers, and with the wanted number of copies.
+def with_names(status: NodeStatus, resolve_names: NameResolver) -> NodeStatus:
+    """Return `status` prepared for display: node names in its texts, no transfers, and the target number of copies.
 
-    Older nodes tell neither their names nor that number.
+    Older nodes report neither names nor that number, so short ids and `status.copies` are used instead.
     """
-    peers = [replace(peer, name=peer.name or short_id(peer.node), error=named(peer.error)) for peer in status.peers]
+    peers = [
+        replace(peer, name=peer.name or short_id(peer.node), error=resolve_names(peer.error)) for peer in status.peers
+    ]
     copies = status.wanted_copies or status.copies
-    return replace(status, copies=copies, reasons=list(map(named, status.reasons)), peers=peers, transfers=[])
+    return replace(status, copies=copies, reasons=list(map(resolve_names, status.reasons)), peers=peers, transfers=[])

@@ -1,7 +1,7 @@
-"""Starts and stops the nodes of the local cluster, and remembers which of them this dashboard started.
+"""Start and stop the nodes of the local cluster, and track which of them this dashboard started.
 
-It uses `dfs_core.local` and adds what only the caller knows: that a node is being started or stopped, the current step,
-that a node was killed on purpose, and why a new node could not be created.
+This wraps `dfs_core.local` and adds state that only the caller has: that a node is being started or stopped, its
+current startup step, that it was killed on purpose, and why a new node could not be created.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import LocalNode, NewNode, NodeProposal, ProcessState
 
 R = TypeVar("R")
-JOINED, STARTING, READY = "joined", "starting", "ready"  # steps of `LocalCluster`
-ACTION_S = 180.0  # starting and stopping have their own deadlines; this one is for unexpected cases
+JOINED, STARTING, READY = "joined", "starting", "ready"  # startup steps that `LocalCluster` reports
+ACTION_S = 180.0  # a last resort: starting and stopping have their own timeouts
 _STATES = {
     "running": ProcessState.RUNNING,
     "starting": ProcessState.STARTING,
@@ -31,13 +31,15 @@ _STATES = {
 
 
 class Supervisor:
-    """One local cluster. `changed` is called when `look` would return something new, and `parting` with the name of a
-    node that is about to end on purpose.
+    """Manages the node processes of one local cluster.
+
+    `changed` is called when the result of `list_nodes` has changed. `before_stop` is called with the name of a node
+    that is about to be stopped on purpose.
     """
 
-    def __init__(self, cluster: LocalCluster, changed: Callable[[], None], parting: Callable[[str], None]) -> None:
+    def __init__(self, cluster: LocalCluster, changed: Callable[[], None], before_stop: Callable[[str], None]) -> None:
         self._cluster = cluster
-        self._changed, self._parting = changed, parting
+        self._changed, self._before_stop = changed, before_stop
         self._steps: dict[str, str] = {}  # the current step of nodes that are not ready yet
         self._stopping: set[str] = set()
         self._killing: set[str] = set()
@@ -59,8 +61,11 @@ class Supervisor:
         return [node.name for node in known if node.state in ("running", "starting") and node.name in self._started]
 
     async def look(self) -> tuple[LocalNode, ...]:
-        """All nodes, including those being created. SourceError: the cluster's folder cannot be read."""
-        known = await self._within(asyncio.to_thread(self._cluster.nodes))
+        """Return all local nodes, including those that are being created or could not be created.
+
+        Raises SourceError if the cluster's directory cannot be read.
+        """
+        known = await self._with_timeout(asyncio.to_thread(self._cluster.nodes))
         made = {node.name for node in known}
         new = [
             LocalNode(name, "", ProcessState.STARTING, error=step)
@@ -78,14 +83,14 @@ class Supervisor:
         state = _STATES[node.state]
         error = self._steps.get(node.name, "") if state is ProcessState.STARTING else ""
         if node.name in self._killing:
-            state = ProcessState.KILLED  # it is about to end
+            state = ProcessState.KILLED  # the process is about to exit
         elif node.name in self._stopping and state is ProcessState.RUNNING:
             state = ProcessState.STOPPING
         elif state is ProcessState.FAILED:
             if node.name in self._killed:
                 state = ProcessState.KILLED
             else:
-                _, error = self._failed.get(node.name, (None, "ended unexpectedly; 6 and its log say why"))
+                _, error = self._failed.get(node.name, (None, "ended unexpectedly; see Logs (6) and its log"))
             if node.name in self._steps:
                 state, error = ProcessState.STARTING, self._steps[node.name]
         elif state is ProcessState.STOPPED and node.name in self._steps:
@@ -95,38 +100,45 @@ class Supervisor:
     # -- actions
 
     async def bring_up(self, nodes: int, base_port: int | None = None) -> None:
-        """Create and start nodes until `nodes` run and all existing ones do. SourceError names the node that failed."""
-        await self._act(self._cluster.up(nodes, self._hear, base_port=base_port))
+        """Start all existing nodes, and create more until at least `nodes` are running.
+
+        Raises SourceError, naming the node, if one fails.
+        """
+        await self._act(self._cluster.up(nodes, self._record_progress, base_port=base_port))
 
     async def start(self, name: str) -> None:
-        """Start a node. Returns when it is ready."""
+        """Start a node and wait until it is ready."""
         self._step(name, "starting")
-        await self._act(self._cluster.start(name, self._hear))
+        await self._act(self._cluster.start(name, self._record_progress))
 
     async def propose(self, new: NewNode) -> NodeProposal:
-        """What `add` would create now, and what is wrong with it."""
-        wish = _wish(new)
-        filled = await self._within(asyncio.to_thread(self._cluster.fill, wish))
-        found = await self._within(self._cluster.check(wish))
+        """Return the node that `add` would create from `new`, with defaults filled in and any validation errors."""
+        request = _node_request(new)
+        filled = await self._with_timeout(asyncio.to_thread(self._cluster.fill, request))
+        found = await self._with_timeout(self._cluster.check(request))
         chosen = replace(new, name=filled.name, folder=filled.folder, port=filled.port)
         free = await asyncio.to_thread(free_bytes, Path(filled.folder))
         root = "" if self._cluster.root == local_root() else str(self._cluster.root)
         return NodeProposal(chosen, found, free, root)
 
     async def add(self, new: NewNode) -> str:
-        """Create, join and start a node. Returns its name. If it fails, `look` lists it with the reason."""
+        """Create a node, join it to the cluster, start it and return its name.
+
+        Raises SourceError on failure. `list_nodes` then shows the node with the reason.
+        """
         self._failed.pop(new.replaces, None)
-        wish = _wish(new)  # defaults are chosen when the cluster is locked: name and port may be taken until then
-        expected = await self._within(asyncio.to_thread(self._cluster.fill, wish))
-        known = {node.name for node in await self._within(asyncio.to_thread(self._cluster.nodes))}
+        # Leave the defaults open until the cluster is locked, because the name or port may be taken before that.
+        request = _node_request(new)
+        expected = await self._with_timeout(asyncio.to_thread(self._cluster.fill, request))
+        known = {node.name for node in await self._with_timeout(asyncio.to_thread(self._cluster.nodes))}
         try:
-            return (await self._act(self._cluster.add(self._hear, wish))).name
+            return (await self._act(self._cluster.add(self._record_progress, request))).name
         except SourceError as error:
             cause = error.__cause__
             name = cause.node if isinstance(cause, NodeFailed) else expected.name
             if name not in known:
                 why = str(error).removeprefix(f"{name}: ")
-                # Without the invitation: events may be recorded, and the invitation may still be valid.
+                # Drop the invitation: it may still be valid, and events may be written to a recording.
                 self._failed[name] = (replace(new, invitation="", replaces=name), why)
                 self._changed()
             raise
@@ -136,33 +148,37 @@ class Supervisor:
         await self._end(name, self._stopping, self._cluster.stop(name))
 
     async def kill(self, name: str) -> None:
-        """End a node's process with SIGKILL."""
+        """Kill a node's process with SIGKILL."""
         await self._end(name, self._killing, self._cluster.kill(name))
         self._killed.add(name)
 
     async def freeze(self, name: str, seconds: float) -> None:
-        """Freeze a node's process (SIGSTOP). Returns when it continues, as it also does on cancellation."""
-        await self._within(self._cluster.freeze(name, seconds))
+        """Suspend a node's process (SIGSTOP) for `seconds`, then resume it. Cancellation also resumes it."""
+        await self._with_timeout(self._cluster.freeze(name, seconds))
 
     async def restart(self, name: str) -> None:
-        """Stop a node if it runs, and start it. Returns when it is ready."""
-        self._parting(name)
+        """Stop a node if it is running, start it, and wait until it is ready."""
+        self._before_stop(name)
         self._step(name, "restarting")
-        await self._act(self._cluster.restart(name, self._hear))
+        await self._act(self._cluster.restart(name, self._record_progress))
 
     async def remove(self, name: str) -> None:
-        """Remove a node from the cluster for ever, end its process and delete its folder. Refused if the last copies
-        would be lost. A node that was never created is forgotten.
+        """Remove a node from the cluster permanently, stop its process and delete its data directory.
+
+        For a node that could not be created, only its list entry is dropped. Raises SourceError if the last copies of
+        any data would be lost.
         """
-        known = await self._within(asyncio.to_thread(self._cluster.nodes))
+        known = await self._with_timeout(asyncio.to_thread(self._cluster.nodes))
         if self._failed.pop(name, None) is not None and all(node.name != name for node in known):
             self._changed()
             return
         await self._end(name, self._stopping, self._cluster.remove(name))
 
     async def _end(self, name: str, ending: set[str], action: Awaitable[object]) -> None:
-        """Act on a node that ends on purpose. It is in `ending` until the action is done."""
-        self._parting(name)
+        """Await `action`, which stops the node `name` on purpose, and keep the name in the set `ending` until it is
+        done.
+        """
+        self._before_stop(name)
         ending.add(name)
         self._changed()
         try:
@@ -172,24 +188,24 @@ class Supervisor:
         self._started.discard(name)
 
     async def log(self, name: str, lines: int) -> tuple[str, ...]:
-        """The last lines of a node's log."""
-        return tuple(await self._within(asyncio.to_thread(self._cluster.log_tail, name, lines)))
+        """Return the last `lines` lines of a node's log."""
+        return tuple(await self._with_timeout(asyncio.to_thread(self._cluster.log_tail, name, lines)))
 
     async def stop_started(self) -> None:
-        """Stop the nodes that this dashboard started, one after the other, so that the log keeps its majority as long
-        as possible.
+        """Stop the nodes that this dashboard started, one at a time, so that Raft keeps a majority as long as
+        possible.
         """
         for name in self._started_running():
             await self.stop(name)
 
-    def _hear(self, name: str, step: str) -> None:
-        """Called by `LocalCluster` at each step, from its tasks."""
+    def _record_progress(self, name: str, step: str) -> None:
+        """Record a startup step of a node. `LocalCluster` calls this from its tasks as a progress callback."""
         if step in (STARTING, READY):
             self._started.add(name)
         self._step(name, step)
 
     def _step(self, name: str, step: str) -> None:
-        """Set the current step of a node. "joined" is shown together with the next step."""
+        """Set the startup step shown for a node. Once it has joined, "joined" is shown in front of the later steps."""
         self._failed.pop(name, None)
         if step == READY:
             self._steps.pop(name, None)
@@ -201,13 +217,13 @@ class Supervisor:
 
     async def _act(self, action: Awaitable[R]) -> R:
         try:
-            return await self._within(action)
+            return await self._with_timeout(action)
         finally:
             self._steps.clear()
             self._changed()
 
     @staticmethod
-    async def _within(action: Awaitable[R]) -> R:
+    async def _with_timeout(action: Awaitable[R]) -> R:
         try:
             async with asyncio.timeout(ACTION_S):
                 return await action
@@ -216,8 +232,8 @@ class Supervisor:
         except OSError as error:
             raise SourceError(f"{error.filename or 'the local cluster'}: {error.strerror or error}") from error
         except TimeoutError:
-            raise SourceError(f"not done after {ACTION_S:.0f} s") from None
+            raise SourceError(f"timed out after {ACTION_S:.0f} s") from None
 
 
-def _wish(new: NewNode) -> NodeWish:
+def _node_request(new: NewNode) -> NodeWish:
     return NodeWish(new.name, new.folder, new.port, new.capacity_bytes, new.invitation)

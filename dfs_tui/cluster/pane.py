@@ -1,4 +1,4 @@
-"""The base of all panes."""
+"""The base class of the panes, the widgets that each show one view of the dashboard."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
 
 
 class Pane(Container):
-    """One view of the main screen. `show` is called after changes, and once a second while it is on screen.
+    """One view of the main screen. `show` is called after changes, and once a second while the view is visible.
 
-    `reported`: it shows what nodes report, so its titles say how old that is. `lists_nodes`: the rows of its table are
-    those of Nodes.
+    `reported` is true if the view shows data reported by nodes; its titles then show the age of stale data.
+    `lists_nodes` is true if its table has the same rows as the Nodes view.
     """
 
     view: ClassVar[str]
@@ -27,7 +27,7 @@ class Pane(Container):
     lists_nodes: ClassVar[bool] = False
 
     def __init__(self, table: VirtualTable, detail: Lines | None = None) -> None:
-        """`detail`: about the row under the cursor of `table`."""
+        """Create a pane with a main `table` and an optional `detail` box, which describes the row under the cursor."""
         super().__init__(id=self.view)
         self.table = table
         self.detail = detail or Lines("no-detail")
@@ -40,29 +40,31 @@ class Pane(Container):
     def on_mount(self) -> None:
         self.main_table().regains_focus = True
 
-    def show(self, picture: ViewModel) -> None:
-        """Draw what changed."""
+    def show(self, view_model: ViewModel) -> None:
+        """Update the pane's widgets from `view_model`."""
         raise NotImplementedError
 
     def told(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
-        """Boxes with data from nodes, and boxes with details of one item."""
+        """Return the boxes whose titles warn about stale data: those that list data from nodes, and the detail
+        boxes.
+        """
         return ((self.table,), self.boxes[1:]) if self.reported else ((), ())
 
-    def say_state(self, picture: ViewModel) -> None:
-        """Show in the titles of these boxes how old the data is, and which nodes are missing."""
+    def say_state(self, view_model: ViewModel) -> None:
+        """Show in the box titles how old stale data is, or how many nodes have not reported."""
         boxes, details = self.told()
-        note, age = picture.note, picture.age_note
+        note, age = view_model.note, view_model.age_note
         for box in boxes:
             box.set_note(note)
         for detail in details:
             detail.set_note(age)
 
-    def carry_marks(self, table: VirtualTable, picture: ViewModel, rows: Collection[str]) -> str:
-        """Show the marks of this view; their column exists only while there are marks. Returns how many there are.
+    def carry_marks(self, table: VirtualTable, view_model: ViewModel, rows: Collection[str]) -> str:
+        """Show this view's row marks in `table`, and return a label such as "3 marked", or "" if there are none.
 
-        Marks of rows that are gone are removed.
+        Marks on rows that are no longer in `rows` are dropped. The mark column is shown only while there are marks.
         """
-        marks = picture.row_marks.get(self.id or "")
+        marks = view_model.row_marks.get(self.id or "")
         if not marks:
             table.marked = None
             return ""
@@ -71,23 +73,23 @@ class Pane(Container):
         return f"{len(marks)} marked" if marks else ""
 
     def main_table(self) -> VirtualTable:
-        """The table that gets the focus when the view is opened."""
+        """Return the table that gets the focus when the view is opened."""
         return self.table
 
     def selected_node(self) -> str:
-        """The id of the node under the cursor; empty if this view has no rows of nodes."""
+        """Return the row id of the node under the cursor, or "" if this view does not list nodes."""
         return self.table.cursor_id if self.lists_nodes else ""
 
     def nodes_of(self, row: str) -> Sequence[str]:
-        """The nodes that this row of the main table is about, by the ids of their rows in Nodes, the first foremost."""
+        """Return the nodes that a row of the main table refers to, main node first, as row ids of the Nodes view."""
         return ((row,) if row else ()) if self.lists_nodes else self.nodes_by_row.get(row, ())
 
     def select_node(self, node: str) -> None:
-        """Put the cursor on the first row about this node, unless it is on one already."""
+        """Move the cursor to the first row that refers to `node`, unless the current row already does."""
         table = self.main_table()
         if node not in self.nodes_of(table.cursor_id):
             table.select(next((row for row in table.ids if node in self.nodes_of(row)), ""))
 
     def selected_transfer(self) -> str:
-        """The id of the transfer under the cursor; empty if this view has none."""
+        """Return the id of the transfer under the cursor, or "" if this view does not list transfers."""
         return ""

@@ -1,4 +1,4 @@
-"""A source that refuses every call that would change the cluster or a process."""
+"""The source for --read-only, which refuses every call that would change the cluster or a node process."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dfs_tui.cluster.source import Source, SourceError
 
 R = TypeVar("R")
 REFUSAL = "this dashboard was opened with --read-only"
-QUESTIONS = frozenset((  # to a client, and about local nodes; a new one is refused until it is added here
+QUESTIONS = frozenset((  # allowed methods of a client or supervisor; all others are refused
     "copies", "grouped_bytes_max", "kept_since", "list_access", "list_level", "log", "node_version", "operators",
     "page_found", "page_history", "page_keys", "peers", "preview_layout", "retrieve", "retrieve_files", "retrieve_path",
     "retrieve_stream", "stat", "status",
@@ -18,7 +18,7 @@ QUESTIONS = frozenset((  # to a client, and about local nodes; a new one is refu
 
 
 class ReadingClient:
-    """A client, or the supervisor of local nodes, that only answers questions."""
+    """A proxy for a client or a `Supervisor` that allows only read methods and raises SourceError for all others."""
 
     def __init__(self, client: object) -> None:
         self._client = client
@@ -30,7 +30,7 @@ class ReadingClient:
 
 
 class ReadOnlySource(LazySource):
-    """`source` without changes."""
+    """A wrapper around a source that refuses changes and never stops nodes."""
 
     started_here = ()
 

@@ -1,9 +1,9 @@
-"""Recording a session to a file, and playing it.
+"""Record the events of a dashboard session to a file, and replay them.
 
-The file has one JSON object in each line. The first line has the format and the start time; each other line has the
-seconds since then (`at`), the time of day (`wall`), the name of an event of `cluster.events`, and its fields. An
-incomplete last line is ignored. Any other damage is an error with the line number, because a wrong picture would be
-believed. While a recording is played, actions are refused.
+The file has one JSON object per line. The first line holds the format version and the start time. Every other line
+holds the seconds since the start (`at`), the wall-clock time (`wall`), the name of a class in `cluster.events`, and its
+fields. An incomplete last line is ignored. Any other damage is an error that gives the line number, because a replay
+with gaps would mislead the viewer. Actions are refused during a replay.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dfs_tui.cluster.source import Clock, Emit, Source, SourceError
 from dfs_tui.cluster.types import Level, blanks
 from dfs_tui.widgets import format as fmt
 
-FORMAT = 2  # 1: of version 0.3 and older
+FORMAT = 2  # dfs 0.3 and older wrote format 1
 BYTES_MAX = 1 << 28
 CLOSE_S = 10.0
 READ_AHEAD = 200  # events
@@ -38,16 +38,16 @@ KINDS: dict[str, type[SourceEvent]] = {kind.__name__: kind for kind in get_args(
 
 
 class Recorder:
-    """Writes events in a thread of its own, so that a slow disk never delays the screen."""
+    """Writes events to a recording from a background thread, so that a slow disk never delays the screen."""
 
     def __init__(self, path: Path, clock: Clock) -> None:
-        """Blocks. OSError: the file exists already, or cannot be created."""
+        """Create the recording file. Does blocking I/O. Raises OSError if it already exists or cannot be created."""
         self._path = path
         self._clock = clock
         self._began: float | None = None  # when the first event arrived
-        self._room = BYTES_MAX
+        self._bytes_left = BYTES_MAX
         self._waiting: queue.SimpleQueue[tuple[float, float, SourceEvent] | None] = queue.SimpleQueue()
-        self.trouble = ""  # why writing has stopped
+        self.trouble = ""  # why recording has stopped; empty while it works
         self._file = os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8")
         self._write(json.dumps({"dfs_recording": FORMAT, "wall": clock.wall()}))
         self._thread = threading.Thread(target=self._keep_writing, name="recorder", daemon=True)
@@ -60,7 +60,7 @@ class Recorder:
         self._waiting.put((now - self._began, self._clock.wall(), event))
 
     def close(self) -> None:
-        """Write what is left and end. Blocks."""
+        """Write the queued events and close the file. Blocks for at most CLOSE_S."""
         self._waiting.put(None)
         self._thread.join(CLOSE_S)
 
@@ -70,16 +70,16 @@ class Recorder:
                 at, wall, event = taken
                 if self.trouble:
                     continue
-                kept = {"at": round(at, 3), "wall": round(wall, 3), "kind": type(event).__name__}
+                entry = {"at": round(at, 3), "wall": round(wall, 3), "kind": type(event).__name__}
                 try:
-                    self._write(json.dumps(kept | {"event": msgspec.to_builtins(event)}))
+                    self._write(json.dumps(entry | {"event": msgspec.to_builtins(event)}))
                 except OSError as error:
                     self.trouble = f"{self._path}: {error.strerror or error}"
 
     def _write(self, line: str) -> None:
-        self._room -= len(line) + 1
-        if self._room < 0:
-            self.trouble = f"{self._path} has the maximum size of a recording"
+        self._bytes_left -= len(line) + 1
+        if self._bytes_left < 0:
+            self.trouble = f"{self._path} has reached the maximum size of a recording"
             return
         self._file.write(f"{line}\n")
         if self._waiting.empty():
@@ -87,7 +87,7 @@ class Recorder:
 
 
 def is_recording(path: Path) -> bool:
-    """Does this file begin like a recording? Blocks."""
+    """Return whether the file starts with the header of a recording. Does blocking I/O."""
     try:
         with path.open("rb") as file:
             return file.read(64).startswith(b'{"dfs_recording"')
@@ -96,10 +96,13 @@ def is_recording(path: Path) -> bool:
 
 
 def read(path: Path) -> Iterator[tuple[float, float, SourceEvent]]:
-    """Seconds, time of day, and event, line by line. Blocks. SourceError: it is not a recording, or it is damaged."""
+    """Yield (seconds since the start, wall-clock time, event) for each line of a recording. Does blocking I/O.
+
+    Raises SourceError if the file is unreadable, damaged or not a recording.
+    """
     try:
         if path.stat().st_size > BYTES_MAX + (1 << 20):
-            raise SourceError(f"{path} is longer than a recording can be")
+            raise SourceError(f"{path} exceeds the maximum size of a recording")
         with path.open(encoding="utf-8", newline="\n") as lines:
             first = next(lines, "")
             if not is_recording(path):
@@ -115,17 +118,17 @@ def read(path: Path) -> Iterator[tuple[float, float, SourceEvent]]:
 
 def _event(path: Path, number: int, line: str, *, old: bool) -> tuple[float, float, SourceEvent]:
     try:
-        kept = json.loads(line)
-        event: Any = kept["event"]
+        entry = json.loads(line)
+        event: Any = entry["event"]
         if old:
-            event = {name: _updated(name, value) for name, value in event.items()}
-        kind = KINDS[kept["kind"]]
-        return float(kept["at"]), float(kept["wall"]), msgspec.convert(event, kind, strict=False)
+            event = {name: _upgrade_field(name, value) for name, value in event.items()}
+        kind = KINDS[entry["kind"]]
+        return float(entry["at"]), float(entry["wall"]), msgspec.convert(event, kind, strict=False)
     except (ValueError, TypeError, LookupError, AttributeError, msgspec.ValidationError) as error:
-        raise SourceError(f"{path} is damaged: line {number} is not understood") from error
+        raise SourceError(f"{path} is damaged: line {number} is invalid") from error
 
 
-# By the field of an event in format 1: the struct that it is now, and the names of its fields that have changed.
+# For each event field of format 1: the struct that it holds today, and the old and new names of renamed fields.
 _FIELDS: dict[str, tuple[type[msgspec.Struct], dict[str, str]]] = {
     "report": (NodeStatus, {"repair_limit": "repair_bytes_s"}),
     "peers": (PeerStatus, {}),
@@ -137,19 +140,19 @@ _FIELDS: dict[str, tuple[type[msgspec.Struct], dict[str, str]]] = {
     "keys": (AccessEntry, {"id": "access_key_id"}),
 }
 _NAMES = {"size_bytes": "bytes", "capacity_bytes": "capacity", "free_bytes": "free"}
-_MOMENTS = frozenset(("since_s", "changed_s", "stored_s", "created_s"))  # now in milliseconds
+_TIMESTAMPS = frozenset(("since_s", "changed_s", "stored_s", "created_s"))  # now in milliseconds
 
 
-def _updated(field: str, value: Any) -> Any:
-    """The field of an event of format 1 in today's form. What was not recorded then is 0 or empty."""
+def _upgrade_field(field: str, value: Any) -> Any:
+    """Convert one field of a format 1 event to the current format. Values that format 1 lacks become 0 or empty."""
     if isinstance(value, list):
-        return [_updated(field, each) for each in value]
+        return [_upgrade_field(field, each) for each in value]
     if field not in _FIELDS or not isinstance(value, dict):
         return value
     kind, names = _FIELDS[field]
     found = {**blanks(kind)}
     for name, each in value.items():
-        if name in _MOMENTS:
+        if name in _TIMESTAMPS:
             found[f"{name[:-2]}_ms"] = round(each * 1000)
         elif name == "address":
             found["addresses"] = [each] if each else []
@@ -158,12 +161,12 @@ def _updated(field: str, value: Any) -> Any:
         elif name == "link":
             found["mode"] = stat.S_IFLNK if each else 0
         else:
-            found[(_NAMES | names).get(name) or name] = _updated(name, each)
+            found[(_NAMES | names).get(name) or name] = _upgrade_field(name, each)
     return found
 
 
 class ReplaySource(Source):
-    """Plays a recording `speed` times as fast as it was made."""
+    """A source that replays a recording at `speed` times its original speed."""
 
     refusal = "this is a recording: nothing can be changed"
 
@@ -172,10 +175,10 @@ class ReplaySource(Source):
 
     async def watch(self, emit: Emit) -> None:
         began, at = self._clock.now(), 0.0
-        kept = read(given_path(str(self._path)))
+        entries = read(given_path(str(self._path)))
         try:
-            while some := await asyncio.to_thread(lambda: list(islice(kept, READ_AHEAD))):
-                for at, wall, event in some:
+            while batch := await asyncio.to_thread(lambda: list(islice(entries, READ_AHEAD))):
+                for at, wall, event in batch:
                     due = began + at / self._speed
                     if due > self._clock.now():
                         await self._clock.sleep(due - self._clock.now())
@@ -184,14 +187,15 @@ class ReplaySource(Source):
             emit(events.SourceFailed(str(error)))
             return
         length = fmt.duration(at) if at else "nothing"
-        emit(events.Noted(Level.INFO, f"The recording is over ({length}); this is its last picture"))
+        emit(events.Noted(Level.INFO, f"The recording is over ({length}); this is its final state"))
         await asyncio.Event().wait()
 
     def _as_of_now(self, event: SourceEvent, at: float, wall: float) -> SourceEvent:
         match event:
             case events.SourceOpened():
                 return replace(event, label=f"recording of {event.label}", can_run_nodes=False, attached="")
-            case events.NodeReported(report=report) if report.health_age_s > 0:  # may be older than the report
+            # The health check may be older than the report
+            case events.NodeReported(report=report) if report.health_age_s > 0:
                 age_s = report.health_age_s / self._speed
                 return replace(event, report=replace(report, health_age_s=age_s))
             case events.LinkLost() if event.retry_at >= 0:

@@ -1,4 +1,4 @@
-"""Why there is no data, and what to do."""
+"""Placeholder texts for views without data, which explain the state of the connection and what the user can do."""
 
 from __future__ import annotations
 
@@ -14,18 +14,21 @@ if TYPE_CHECKING:
 
 
 _EDITS = ("e", " edits the address")
-_QUIT: Cell = (("q", "accent"), (" leaves; what is said above is what to change", "dim"))
+_QUIT: Cell = (("q", "accent"), (" quits; fix the problem above, then start again", "dim"))
 _START: Cell = (
     *(("1", "accent"), (" shows the nodes, ", "dim"), ("S", "accent"), (" starts the selected one, ", "dim")),
     *((":up", "accent"), (" starts three", "dim")),
 )
-_LOOK: Cell = (("1", "accent"), (" shows the nodes; nothing is started from here: --read-only", "dim"))
+_READ_ONLY: Cell = (("1", "accent"), (" shows the nodes; with --read-only they cannot be started", "dim"))
 CERTIFICATE = CERTIFY()
 
 
-def why_empty(picture: ViewModel, what: str) -> list[Cell]:
-    """Why there is no data for `what` ("Keys"); empty if a node reports it."""
-    view = picture.view
+def why_empty(view_model: ViewModel, what: str) -> list[Cell]:
+    """Return lines that explain why a list is empty, or no lines if the cluster is connected.
+
+    `what` names the list's content, such as "Keys".
+    """
+    view = view_model.view
     match view.connection:
         case Connection.LIVE:
             return []
@@ -35,10 +38,10 @@ def why_empty(picture: ViewModel, what: str) -> list[Cell]:
             return [
                 cell("All nodes are stopped. The stored files are safe on their disks."),
                 (),
-                _START if picture.changeable else _LOOK,
+                _START if view_model.changeable else _READ_ONLY,
             ]
         case Connection.LOST:
-            return lost(view, picture.now)
+            return lost(view, view_model.now)
         case Connection.OPENING:
             if view.can_run_nodes:
                 return [cell("The nodes of this machine are starting.", "accent"), (), _later(what)]
@@ -46,42 +49,45 @@ def why_empty(picture: ViewModel, what: str) -> list[Cell]:
 
 
 def failed(view: ClusterView) -> list[Cell]:
-    """The cluster could not be opened, and why."""
+    """Return lines that explain why the cluster could not be opened or started."""
     why = cell(fmt.printable(view.failure), "warn")
-    if not view.opened:  # it was only to be shown, not started
-        return [cell("There is no cluster to show.", "bad"), (), why, (), _next("r", " tries again, ", *_EDITS)]
+    if not view.opened:  # the source failed before it tried to start anything
+        return [cell("There is no cluster to show.", "bad"), (), why, (), _key_hint("r", " tries again, ", *_EDITS)]
     return [cell("The cluster could not be started.", "bad"), (), why, (), _QUIT]
 
 
 def lost(view: ClusterView, now: float) -> list[Cell]:
-    """No node answers: the next step first, because low boxes cut the end, then the reason and the next try."""
+    """Return the lines shown while no node responds: the next attempt and how to retry now, then the reason.
+
+    The advice comes first because short boxes cut off the last lines.
+    """
     link = view.next_try()
     key = "r" if view.attached else "ctrl+r"
     if link is None:
-        return [(("No node answers; ", "warn"), *_next(key, " tries at once"))]
+        return [(("No node answers; ", "warn"), *_key_hint(key, " tries now"))]
     why = [cell(fmt.printable(link.reason), "warn")]
-    head = "This dashboard is refused; " if link.denied else "No node answers; "
+    head = "The node refuses access; " if link.denied else "No node answers; "
     if link.retry_at < 0:
-        first: Cell = ((head, "warn"), ("given up, ", "dim"), *_next("r", " tries again"))
+        first: Cell = ((head, "warn"), ("given up, ", "dim"), *_key_hint("r", " tries again"))
     else:
         waits = max(link.retry_at - now, 0.0)
         when = f"again in {fmt.age(waits + 0.999)}, " if waits > 0 else "trying again now, "
-        first = ((head, "warn"), (when, "dim"), *_next(key, " tries at once"))
+        first = ((head, "warn"), (when, "dim"), *_key_hint(key, " tries now"))
     if link.denied and "--role operator" not in link.reason:
         why.append(cell(f"{CERTIFICATE[0].upper()}{CERTIFICATE[1:]}"))
     if not view.attached:
         return [first, *why]
     more = _EDITS if link.retry_at < 0 else (*_EDITS, ", ", "esc", " stops trying")
-    return [first, *why, (), _next(*more)]
+    return [first, *why, (), _key_hint(*more)]
 
 
-def _next(*words: str) -> Cell:
-    """Keys and what they do; a comma separates them."""
+def _key_hint(*words: str) -> Cell:
+    """Format alternating shortcuts and descriptions as a hint. Words that start with a space or comma are dimmed."""
     return tuple((word, "dim" if word[0] in " ," else "accent") for word in words)
 
 
 def brief(view: ClusterView, what: str) -> list[Cell]:
-    """Why there is no data, in one line, for boxes beside one with the full text."""
+    """Return a one-line explanation of why a list is empty, for boxes next to the one that shows the full text."""
     match view.connection:
         case Connection.LIVE:
             return []

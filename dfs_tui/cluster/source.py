@@ -1,8 +1,8 @@
-"""The interface of a cluster, live or recorded, for the dashboard.
+"""`Source`, the interface through which the dashboard uses a cluster, live or recorded.
 
-`watch` reports everything that happens through one function; the other calls carry out what the user asks for. Every
-call to a node has a deadline. Expected failures are raised as `SourceError` with a text for people; the errors of
-`dfs_core` are translated inside the sources.
+`watch` reports every event through one callback, and the other methods carry out the user's actions. Every request to a
+node has a timeout. Expected failures are raised as `SourceError` with a message for the user; sources translate the
+errors of `dfs_core` themselves.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ Emit = Callable[[SourceEvent], None]
 
 
 class SourceError(Exception):
-    """The call failed; the text says why and what to do."""
+    """A call to a source failed. The message is meant for the user and explains why and what to do."""
 
 
 class Unanswered(SourceError):
-    """A node may have done it, but its answer did not come."""
+    """No response arrived, so the node may or may not have carried out the request."""
 
 
 _LONG_ID = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")
 
 
 def with_names(text: str, names: Mapping[str, str]) -> str:
-    """A text of a node with names in place of ids. `names`: by id."""
+    """Return `text` with node ids replaced by names, and other long ids shortened. `names` maps ids to names."""
     text = _LONG_ID.sub(r"\1", text)
     for node, name in names.items():
         text = text.replace(short_id(node), name)
@@ -46,46 +46,54 @@ def with_names(text: str, names: Mapping[str, str]) -> str:
 
 
 def failure(error: DfsError, text: str) -> SourceError:
-    """The failure of a call to a node, with this text."""
+    """Convert a client error to a SourceError with the message `text`, or to Unanswered if the outcome is unknown."""
     unknown = isinstance(error, (PeerUnreachable, PeerTimeout, OutcomeUnknown))
     return Unanswered(text) if unknown else SourceError(text)
 
 
 async def copies_chosen(client: Client) -> dict[str, int]:
-    """The folders, or single keys, that have a number of copies of their own."""
+    """Fetch the number of copies of each folder or key that overrides the cluster's setting."""
     return {one.path: one.copies for one in (await client.copies(sizes=False)).folders if one.path}
 
 
 class Source:
-    """One cluster. A source refuses what it does not override. This one refuses everything, and shows nothing."""
+    """The dashboard's access to one cluster. This base class refuses every call that a subclass does not override."""
 
     refusal = "not connected yet"
 
     async def watch(self, emit: Emit) -> None:
-        """Start the cluster if this source manages it, then report events until cancelled.
+        """Start the cluster if this source manages it, then pass events to `emit` until cancelled.
 
-        A lost node is an event, never an exception.
+        The loss of a node is reported as an event, never as an exception.
         """
         raise SourceError(self.refusal)
 
     def refresh(self, *, dial: bool = True) -> None:
-        """Ask for everything again, and dial lost nodes at once. Without `dial`, only stop dialling until then."""
+        """Reload all data and reconnect to lost nodes immediately.
+
+        If `dial` is false, only stop reconnecting until the next refresh.
+        """
 
     async def ask(self, use: Callable[[Client], Awaitable[R]], link: str = "", *, wait_s: float | None = CALL_S) -> R:
-        """What a client answers: the one behind this link, else any. SourceError: the node failed or did not answer.
+        """Call `use` with a connected client and return its result.
 
-        `wait_s` None: as long as it takes; if the link is lost, `use` is called again with another client.
+        `link` names the connection to use; if it is empty, any is used. If `wait_s` is None there is no timeout, and
+        after a lost connection `use` is called again with another client. Raises SourceError if the request fails or
+        the node does not respond.
         """
         raise SourceError(self.refusal)
 
     async def manage(self, act: Callable[[Supervisor], Awaitable[R]]) -> R:
-        """Do something with the local nodes. SourceError: they were not started here, or it failed."""
+        """Call `act` with the supervisor of the local nodes and return its result.
+
+        Raises SourceError if `act` fails or this source does not manage its nodes.
+        """
         raise SourceError(self.refusal)
 
     @property
     def started_here(self) -> tuple[str, ...]:
-        """Names of running nodes that would continue after the dashboard ends, and that it may stop."""
+        """The names of the running nodes that this dashboard started. They outlive it unless it stops them."""
         return ()
 
     async def close(self, *, stop_nodes: bool) -> None:
-        """Close all connections. `stop_nodes`: stop `started_here` first. May be called twice."""
+        """Close all connections, and stop the nodes in `started_here` if `stop_nodes` is true. Safe to call twice."""

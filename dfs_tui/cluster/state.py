@@ -1,7 +1,8 @@
-"""The state of the whole cluster, and `reduce`, which applies events to it.
+"""The dashboard's state of the whole cluster, and `reduce`, which applies events to it.
 
-`ClusterView` is a value: the same events in the same order give the same view. Reports are kept by the *link* that
-delivered them, with the time they arrived. After a link is lost, the screen shows its last report with its age.
+`ClusterView` is immutable: the same events in the same order give the same view. Status reports are stored by the name
+of the connection (*link*) that delivered them, with their arrival time. After a connection is lost, the screen shows
+its last report and the age of that report.
 """
 
 from __future__ import annotations
@@ -22,7 +23,9 @@ SAFE = "empty: safe to remove"
 
 
 class Drain(msgspec.Struct, frozen=True):
-    """The progress of a draining node: chunks left now, and at the beginning. Times are monotonic."""
+    """The progress of a draining node: how many chunks are left now, and how many were at the start. Times are
+    monotonic.
+    """
 
     left: int
     at: float
@@ -31,12 +34,12 @@ class Drain(msgspec.Struct, frozen=True):
 
     @property
     def safe(self) -> bool:
-        """Do the other nodes have all its chunks?"""
+        """True if the other nodes have all of this node's chunks, so that it can be removed."""
         return self.left == 0
 
     @property
     def text(self) -> str:
-        """The progress as text."""
+        """The progress for display: the chunks left and, once the rate is known, the estimated time."""
         if self.left < 0:
             return "counting what is left"
         if self.safe:
@@ -48,12 +51,12 @@ class Drain(msgspec.Struct, frozen=True):
         return f"{left}, about {fmt.duration(self.left / rate)} ({rate:.3g}/s)"
 
 
-def drains_after(before: Mapping[str, Drain], told: Sequence[DrainReport], now: float) -> dict[str, Drain]:
-    """The progress of all draining nodes after a report."""
+def drains_after(before: Mapping[str, Drain], reports: Sequence[DrainReport], now: float) -> dict[str, Drain]:
+    """Return the progress of each draining node, by node id, after applying `reports` to the state `before`."""
     found: dict[str, Drain] = {}
-    for each in told:
+    for each in reports:
         known = before.get(each.node)
-        if known is None or known.began_left < each.left:  # there is more to move than before: start again
+        if known is None or known.began_left < each.left:  # more to move than at the start: restart the estimate
             found[each.node] = Drain(each.left, now, each.left, now)
         else:
             found[each.node] = replace(known, left=each.left, at=now)
@@ -61,8 +64,10 @@ def drains_after(before: Mapping[str, Drain], told: Sequence[DrainReport], now: 
 
 
 class Link(msgspec.Struct, frozen=True):
-    """A control connection. `lost_at` and `retry_at` (negative: no further try) are monotonic. `tries` counts failures
-    in a row.
+    """The state of the dashboard's control connection to one node.
+
+    `lost_at` and `retry_at` are monotonic times; `retry_at` is negative if no retry is planned. `tries` counts
+    consecutive failures.
     """
 
     up: bool
@@ -70,38 +75,38 @@ class Link(msgspec.Struct, frozen=True):
     lost_at: float = 0.0
     retry_at: float = 0.0
     tries: int = 0
-    denied: bool = False  # a node answers and refuses this dashboard
+    denied: bool = False  # the node is reachable but refuses this dashboard
 
 
 class Reported(msgspec.Struct, frozen=True):
-    """A report and when it arrived."""
+    """A node's status report and its monotonic arrival time."""
 
     report: NodeStatus
     at: float
 
 
-ASKED_S = 5.0  # how long a limit set here is shown before a node confirms it
+REQUESTED_LIMIT_S = 5.0  # how long a requested repair limit is shown without confirmation from a node
 
 
 class LimitAsked(msgspec.Struct, frozen=True):
-    """The repair limit that was set here, and when."""
+    """The repair rate limit that the user requested in this dashboard (-1 if none), and the time of the request."""
 
     bytes_s: int = -1
     at: float = 0.0
 
 
 class Connection(StrEnum):
-    """How current the whole picture is."""
+    """The overall state of the dashboard's connection to the cluster, which shows how current its data is."""
 
     OPENING = "opening"  # nothing has arrived yet
     LIVE = "live"
-    LOST = "lost"  # there is data, but no node answers
-    STOPPED = "stopped"  # all local nodes are stopped, so no answer is expected
+    LOST = "lost"  # no node responds; any data is stale
+    STOPPED = "stopped"  # all local nodes are stopped, so no response is expected
     FAILED = "failed"  # the source has given up
 
 
 class ClusterView(msgspec.Struct, frozen=True):
-    """What is known of the nodes, and of the cluster as a whole."""
+    """An immutable snapshot of what the dashboard knows about the cluster and its nodes."""
 
     label: str = ""
     opened: bool = False
@@ -113,38 +118,44 @@ class ClusterView(msgspec.Struct, frozen=True):
     reports: Mapping[str, Reported] = {}  # by link
     workers: Mapping[str, Mapping[str, WorkerStatus]] = {}  # by link and name
     drains: Mapping[str, Drain] = {}  # by node id
-    limit_asked: LimitAsked = LimitAsked()
-    access: tuple[AccessEntry, ...] | str | None = None  # access keys; a text says why they are not known
+    requested_limit: LimitAsked = LimitAsked()
+    access: tuple[AccessEntry, ...] | str | None = None  # S3 access keys, or an error message
     operators: tuple[OperatorStatus, ...] = ()
-    copies_chosen: Mapping[str, int] = {}  # by folder, or by key
+    copies_chosen: Mapping[str, int] = {}  # number of copies by folder or key, where it overrides the setting
 
     @property
     def live(self) -> list[Reported]:
-        """The last reports of the links that are up."""
+        """The latest status report of each open connection."""
         return [found for name, found in self.reports.items() if self.is_up(name)]
 
     @property
     def freshest(self) -> Reported | None:
-        """The newest report of a link that is up, else the newest of all."""
+        """The newest status report from an open connection, or from any connection if none is open."""
         return max(self.live or self.reports.values(), key=lambda found: found.at, default=None)
 
     @property
     def leader(self) -> str:
-        """The leader's id, as the newest report names it. Empty: no node leads, or none answers."""
+        """The leader's id according to the newest report. Empty if there is no leader or no node responds."""
         newest = self.freshest
         return newest.report.leader if newest is not None and self.connection is Connection.LIVE else ""
 
     @property
     def can_store(self) -> bool:
-        """Does any node know a leader? The newest report alone may come from one that has not heard of it yet."""
+        """True if any connected node knows a leader, which uploads need.
+
+        All reports are checked, because the newest may come from a node that has not learned of the leader yet.
+        """
         return any(found.report.leader for found in self.live)
 
     @property
     def repair_limit(self) -> int:
-        """The repair limit in bytes a second for each node: as set here a moment ago, else as reported; -1 unknown."""
+        """The repair rate limit per node in bytes per second, or -1 if unknown.
+
+        A limit that the user has just requested takes precedence over the reported one.
+        """
         newest = self.freshest
-        told = newest.report.repair_bytes_s if newest is not None else -1
-        return self.limit_asked.bytes_s if self.limit_asked.bytes_s >= 0 else told
+        reported = newest.report.repair_bytes_s if newest is not None else -1
+        return self.requested_limit.bytes_s if self.requested_limit.bytes_s >= 0 else reported
 
     @property
     def connection(self) -> Connection:
@@ -159,7 +170,7 @@ class ClusterView(msgspec.Struct, frozen=True):
 
     @property
     def said(self) -> NodeStatus | str | None:
-        """What a node says of the cluster now, or why none does; None: it is being opened."""
+        """The newest status report, an error message if no node responds, or None while the cluster is being opened."""
         newest, link = self.freshest, self.next_try()
         match self.connection:
             case Connection.LIVE:
@@ -171,23 +182,23 @@ class ClusterView(msgspec.Struct, frozen=True):
         return self.failure or (link.reason if link is not None else "no node answers")
 
     def age_s(self, now: float) -> float:
-        """The age of the newest data; 0 if there is none."""
+        """Return the age of the newest status report in seconds, or 0 if there is none."""
         newest = self.freshest
         return 0.0 if newest is None else max(now - newest.at, 0.0)
 
     def next_try(self) -> Link | None:
-        """The lost link that is dialled next."""
+        """Return the lost connection with the earliest retry time, or None if no connection is lost."""
         lost = [link for link in self.links.values() if not link.up]
         return min(lost, key=lambda link: link.retry_at, default=None)
 
     def is_up(self, name: str) -> bool:
-        """Is there such a link, and does the node answer?"""
+        """Return whether the connection `name` exists and is open."""
         link = self.links.get(name)
         return link is not None and link.up
 
 
 def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> ClusterView:
-    """The view after `event`. `now` is monotonic. Events about unknown nodes or links change nothing."""
+    """Return the view that results from applying `event` at the monotonic time `now`. `view` is not modified."""
     match event:
         case events.SourceOpened():
             return replace(
@@ -211,18 +222,20 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
             lost = replace(lost, reason=event.reason, retry_at=event.retry_at, tries=tries, denied=event.denied)
             return replace(view, links={**view.links, name: lost})
         case events.LinkDropped(link=name):
-            removed = bool(view.local) and name not in view.local  # not only stopped: what it reported is void
+            removed = bool(view.local) and name not in view.local  # unlike a stopped node, it loses its last report
             return replace(
                 view,
                 links={other: link for other, link in view.links.items() if other != name},
-                reports={other: said for other, said in view.reports.items() if other != name or not removed},
+                reports={other: entry for other, entry in view.reports.items() if other != name or not removed},
             )
         case events.NodeReported(link=name):
-            asked = view.limit_asked
-            settled = event.report.repair_bytes_s == asked.bytes_s or now - asked.at > ASKED_S
+            requested = view.requested_limit
+            confirmed_or_expired = (
+                event.report.repair_bytes_s == requested.bytes_s or now - requested.at > REQUESTED_LIMIT_S
+            )
             return replace(
                 view,
-                limit_asked=LimitAsked() if settled else asked,
+                requested_limit=LimitAsked() if confirmed_or_expired else requested,
                 links=view.links if view.is_up(name) else {**view.links, name: Link(up=True)},
                 reports={**view.reports, name: Reported(event.report, now)},
             )
@@ -232,7 +245,7 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
         case events.DrainsReported():
             return replace(view, drains=drains_after(view.drains, event.drains, now))
         case events.RepairLimitAsked():
-            return replace(view, limit_asked=LimitAsked(event.bytes_s, now))
+            return replace(view, requested_limit=LimitAsked(event.bytes_s, now))
         case events.AccessListed():
             return replace(view, access=event.keys)
         case events.OperatorsListed():
@@ -242,16 +255,20 @@ def reduce(view: ClusterView, event: events.ClusterEvent, now: float) -> Cluster
 
 
 class KnownCluster(msgspec.Struct, frozen=True):
-    """`status` is what a node of it said last, or a text that says why none does; None: it was not asked yet."""
+    """An entry in the list of clusters.
+
+    `status` is the latest report from one of its nodes, an error message if none responds, or None before the first
+    poll.
+    """
 
     label: str
     status: NodeStatus | str | None = None
-    shown: bool = False  # in the other views
+    shown: bool = False  # this is the cluster that the other views show
 
 
 def node_names(view: ClusterView) -> dict[str, str]:
-    """The names of the nodes by id."""
-    names = {peer.node: peer.name for told in view.reports.values() for peer in told.report.peers if peer.name}
-    names |= {told.report.node: told.report.name for told in view.reports.values() if told.report.name}
+    """Return the names of all known nodes by node id."""
+    names = {peer.node: peer.name for entry in view.reports.values() for peer in entry.report.peers if peer.name}
+    names |= {entry.report.node: entry.report.name for entry in view.reports.values() if entry.report.name}
     names |= {local.node: local.name for local in view.local.values() if local.node}
     return names

@@ -1,4 +1,4 @@
-"""Which numbers changed recently, for an arrow beside them."""
+"""Track which counters changed recently, so that the dashboard can draw an up or down arrow next to them."""
 
 from __future__ import annotations
 
@@ -7,12 +7,13 @@ from typing import Literal
 
 from dfs_tui.cluster.state import ClusterView
 
-# The name of a number: of the chunks of a "node", by the id of its row, and of chunks or keys with so many "copies".
+# Identifies a counter: ("node", row id) counts a node's chunks; ("copies", n) and ("keys", n) count the chunks and the
+# keys that have n copies.
 Counted = tuple[Literal["node", "copies", "keys"], str | int]
 
 
 def copy_counts(view: ClusterView) -> dict[Counted, int]:
-    """Chunks by copies, as the leader counted them last. More copies than wanted count as the wanted number."""
+    """Return the leader's latest count of chunks by number of copies. Surplus copies count as the target number."""
     newest = view.freshest
     if newest is None or not newest.report.copies_found:
         return {}
@@ -22,7 +23,7 @@ def copy_counts(view: ClusterView) -> dict[Counted, int]:
 
 
 def key_counts(by_copies: Mapping[int, int]) -> dict[Counted, int]:
-    """Keys by copies."""
+    """Return the count of keys for each number of copies, from 0 to the highest, in the form that `observe` takes."""
     return {("keys", number): by_copies.get(number, 0) for number in range(max(by_copies, default=-1) + 1)}
 
 
@@ -30,21 +31,21 @@ SHOWN_S = 2.0
 
 
 class ChangedNumbers:
-    """Remembers when numbers changed, for an arrow beside them. The first value of a number is not a change."""
+    """Tracks when and in which direction counters last changed. A counter's first value does not count as a change."""
 
     def __init__(self) -> None:
         self._last: dict[Counted, int] = {}
-        self._moved: dict[Counted, tuple[int, float]] = {}
+        self._last_change: dict[Counted, tuple[int, float]] = {}
 
     def observe(self, counts: Mapping[Counted, int], now: float, *, quiet: bool = False) -> None:
-        """Take in new values. `quiet`: they are only being read, so none has changed."""
+        """Record the current values. If `quiet` is true, they are still loading, and differences are not changes."""
         for name, count in counts.items():
             before = self._last.get(name, count)
             self._last[name] = count
             if count != before and not quiet:
-                self._moved[name] = (1 if count > before else -1, now)
+                self._last_change[name] = (1 if count > before else -1, now)
 
     def way(self, name: Counted, now: float) -> int:
-        """1 if the number increased a moment ago, -1 if it decreased, else 0."""
-        way, at = self._moved.get(name, (0, now))
+        """Return 1 if the counter rose within the last SHOWN_S seconds, -1 if it fell, and 0 otherwise."""
+        way, at = self._last_change.get(name, (0, now))
         return way if now - at < SHOWN_S else 0

@@ -1,7 +1,8 @@
-"""What the dashboard adds to the values of `dfs_core.client`: local nodes, states of transfers, levels.
+"""Value types that the dashboard needs in addition to those of `dfs_core.client`: local nodes, transfer states, log
+levels.
 
-Everything else that nodes report is shown from the client's own structs. Ids are lower-case hexadecimal. Fields that
-end with `_s` are seconds; `wall` times are seconds since 1970 and only shown to people.
+Everything else that nodes report is shown directly from the client's structs. Ids are lower-case hexadecimal. Fields
+that end in `_s` are in seconds. `wall` times are seconds since 1970 and are only used for display.
 """
 
 from __future__ import annotations
@@ -22,22 +23,22 @@ S = TypeVar("S", bound=msgspec.Struct)
 
 @cache
 def blanks(kind: type[msgspec.Struct]) -> Mapping[str, Any]:
-    """0 or empty values for all fields that a struct needs."""
+    """Return a zero or empty value for each required field of the struct type `kind`."""
     return {each.name: each.type() for each in msgspec.structs.fields(kind) if each.required}
 
 
 def filled(kind: type[S], **known: Any) -> S:
-    """A struct of the client of which only some fields are known. The others are 0 or empty."""
+    """Create a struct of type `kind` from the `known` fields, with the other required fields zero or empty."""
     return kind(**{**blanks(kind), **known})
 
 
 def is_link(entry: KeyEntry) -> bool:
-    """Is it a symbolic link that was stored as a link?"""
+    """Return whether the entry is a stored symlink."""
     return stat.S_ISLNK(entry.mode)
 
 
 def address_of(peer: PeerStatus) -> str:
-    """The first address of a member; empty if it has none."""
+    """Return the first address of a cluster member, or "" if it has none."""
     return peer.addresses[0] if peer.addresses else ""
 
 
@@ -57,9 +58,9 @@ RESTING = frozenset((ProcessState.STOPPED, ProcessState.KILLED, ProcessState.FAI
 
 @dataclass(frozen=True, slots=True)
 class NewNode:
-    """A local node to create. Empty or 0 fields are chosen when it is created.
+    """The settings for a new local node. Fields that are empty or 0 get defaults when the node is created.
 
-    `invitation`: a secret. `replaces`: the name of a failed try whose row is removed.
+    `invitation` is a secret. `replaces` is the name of an earlier, failed attempt, whose row is then removed.
     """
 
     name: str = ""
@@ -71,10 +72,10 @@ class NewNode:
 
 
 class NodeProposal(msgspec.Struct, frozen=True):
-    """What a NewNode would become, with all open fields in `chosen`.
+    """A preview of the node that a `NewNode` would create. `chosen` has all defaults filled in.
 
-    `troubles`: errors by field. `free_bytes`: space on the disk of its folder, -1 unknown. `root`: the cluster's
-    folder, if it is not the default one.
+    `troubles` holds validation errors by field name. `free_bytes` is the free space on the disk of the data directory,
+    or -1 if unknown. `root` is the cluster's directory if it is not the default.
     """
 
     chosen: NewNode
@@ -84,9 +85,9 @@ class NodeProposal(msgspec.Struct, frozen=True):
 
 
 class LocalNode(msgspec.Struct, frozen=True):
-    """A node of the local cluster. `name` is its own (n1, n2 …); `node` is empty until it has an identity.
+    """A node of the local cluster. `name` is its local name (n1, n2 …); `node` is its id, empty until it has one.
 
-    `wish`: if it could not be created, the values it was to have.
+    If the node could not be created, `wish` holds the settings that were requested for it.
     """
 
     name: str
@@ -94,13 +95,13 @@ class LocalNode(msgspec.Struct, frozen=True):
     state: ProcessState
     pid: int = 0
     listen: str = ""
-    error: str = ""  # or the current step while it starts
+    error: str = ""  # while the node starts, this holds its current step instead
     control: str = ""
     wish: NewNode | None = None
 
 
 class Direction(StrEnum):
-    """Which way a transfer goes."""
+    """The kind of a transfer: an upload (STORE), a download (RETRIEVE) or a repair."""
 
     STORE = "store"
     RETRIEVE = "retrieve"
@@ -116,7 +117,7 @@ class TransferState(StrEnum):
     DONE = "done"
     FAILED = "failed"
     CANCELLED = "cancelled"
-    SKIPPED = "skipped"  # a file existed and was kept
+    SKIPPED = "skipped"  # the destination file already existed and was kept
 
 
 ENDED = frozenset((TransferState.DONE, TransferState.FAILED, TransferState.CANCELLED, TransferState.SKIPPED))
@@ -131,7 +132,7 @@ class Level(StrEnum):
 
 
 class DrainReport(msgspec.Struct, frozen=True):
-    """A draining node. `left`: chunks that it still must hand over; -1 unknown."""
+    """A draining node. `left` is the number of chunks that still have to move to other nodes, or -1 if unknown."""
 
     node: str
     left: int
@@ -139,7 +140,10 @@ class DrainReport(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Sheet:
-    """The recovery sheet, a secret. `code`: the modules of its QR code, True is dark; empty: it is too long for one."""
+    """The recovery sheet, which is secret.
+
+    `code` is its QR code as rows of modules (True is dark). It is empty if the text is too long for a QR code.
+    """
 
     text: str = field(repr=False)
     code: tuple[tuple[bool, ...], ...] = field(repr=False)

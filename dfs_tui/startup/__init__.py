@@ -1,1 +1,1 @@
-"""The first picture, the terminal, and the end."""
+"""Starting and stopping the dashboard: the splash screen, the terminal driver, and shutdown on signals."""

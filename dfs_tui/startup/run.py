@@ -1,4 +1,4 @@
-"""Runs the dashboard from the first picture until its nodes are stopped, however it ends."""
+"""Run the dashboard app, and restore the terminal and deal with its local nodes however the app ends."""
 
 from __future__ import annotations
 
@@ -12,55 +12,60 @@ from pkgutil import walk_packages
 
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.startup.shutdown import Shutdown
-from dfs_tui.startup.splash import FirstPicture
+from dfs_tui.startup.splash import SplashScreen
 
-REST_S = 2.0  # after the start: the first data are on screen
+REST_S = 2.0  # delay before the remaining modules are imported; by then the first data is on screen
 REST = (
     "dfs_tui",
     "dfs_core.client.folders",
     "dfs_core.client.sync_service",
     "dfs_core.local",
-)  # with all that is in them
+)  # including all their submodules
 ALSO = ("dfs_core.client.timespec", "dfs_core.gateway.share_links")
 NEVER = ("dfs_tui.__main__", "dfs_tui.web")
 
 
-def run(app: DfsApp, opening: FirstPicture, ending: Shutdown) -> None:
-    """Run the app. On return the terminal is restored, and nodes that nobody would know of are stopped."""
-    gc.freeze()  # modules are never freed, so nothing is searched for among them
+def run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
+    """Run the app until it exits, then restore the terminal.
+
+    If the terminal is gone, so that the user cannot learn that nodes are still running, the nodes that the dashboard
+    started are stopped.
+    """
+    gc.freeze()  # imported modules are never freed, so spare the garbage collector from scanning them
     gc.enable()
-    asyncio.run(_run(app, opening, ending))
+    asyncio.run(_run(app, splash, shutdown))
 
 
-async def _run(app: DfsApp, opening: FirstPicture, ending: Shutdown) -> None:
+async def _run(app: DfsApp, splash: SplashScreen, shutdown: Shutdown) -> None:
     loop = asyncio.get_running_loop()
 
     def leave() -> None:
-        with contextlib.suppress(RuntimeError):  # the loop has ended
-            loop.call_soon_threadsafe(app.call_later, app.exit)  # not while the app is still starting
+        with contextlib.suppress(RuntimeError):  # the event loop has already closed
+            loop.call_soon_threadsafe(app.call_later, app.exit)  # call_later waits until the app has started
 
-    ending.leave = leave
+    shutdown.leave = leave
     importing = asyncio.create_task(_import_rest())
     try:
         await app.run_async(mouse=app.takes_mouse)
     finally:
         importing.cancel()
-        seen = app.is_web or is_terminal_there()  # the web server prints which nodes run
-        opening.restore()
-        ending.settle()
+        seen = app.is_web or is_terminal_there()  # in a browser, the web server prints which nodes still run
+        splash.restore()
+        shutdown.settle()
         await app.clusters.settle(seen=seen)
 
 
 async def _import_rest() -> None:
     await asyncio.sleep(REST_S)
-    with contextlib.suppress(Exception):  # its files are being replaced just now
+    with contextlib.suppress(Exception):  # an upgrade may be replacing the files right now
         await asyncio.to_thread(import_rest)
 
 
 def import_rest() -> None:
-    """Import what is imported late to start quickly: dialogs, and what few sessions do.
+    """Import the modules whose import is deferred for a fast start, such as dialogs and rarely used features.
 
-    An upgrade replaces the program's files while it runs. What is imported after that is of another version, or gone.
+    An upgrade can replace the program's files while it runs. A module imported after that would be missing or from
+    another version.
     """
     inside = (found.name for package in REST for found in walk_packages(import_module(package).__path__, f"{package}."))
     for name in (*ALSO, *inside):
@@ -69,7 +74,7 @@ def import_rest() -> None:
 
 
 def is_terminal_there() -> bool:
-    """Can anybody still read what is written?"""
+    """Return whether standard input is still connected to a terminal, so that the user can read a final message."""
     try:
         termios.tcgetattr(sys.stdin)
     except (termios.error, OSError, ValueError):

@@ -1,7 +1,7 @@
-"""Ending the dashboard without `q`: by a signal, a closed terminal or a closed browser window.
+"""Shut the dashboard down when the user did not quit it: on a signal, a closed terminal or a closed browser window.
 
-The dashboard leaves, restores the terminal, and stops or names its nodes. If that takes too long, a thread ends the
-process, because a dashboard that nobody sees must not keep a cluster running.
+The dashboard exits, restores the terminal, and either stops its nodes or prints which ones still run. If that takes too
+long, a watchdog thread ends the process, because a dashboard that the user cannot see must not keep a cluster running.
 """
 
 from __future__ import annotations
@@ -25,20 +25,23 @@ SIGNALS = tuple(
     for name in ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGVTALRM", "SIGXCPU")
     if name in signal.Signals.__members__
 )
-LEAVE_S = 5.0  # until the terminal is restored
-SETTLE_S = 40.0  # after that, until the nodes are stopped
-AGAIN_S = 1.0  # a second signal after this time ends the process at once; `timeout` sends the first one twice
-RESTORE_S = 1.0  # to restore the terminal when the process is ended at once
+LEAVE_S = 5.0  # time allowed for exiting the app and restoring the terminal
+SETTLE_S = 40.0  # time allowed after that for stopping the nodes
+AGAIN_S = 1.0  # a second signal after this time forces an exit; `timeout` sends its signal twice in a row
+RESTORE_S = 1.0  # time allowed for restoring the terminal in a forced exit
 
 
 def hang_up() -> None:
-    """Report that the terminal is gone, from any thread. Has no effect without a `Shutdown`."""
+    """Send SIGHUP to this process because the terminal is gone. Does nothing unless a `Shutdown` is active.
+
+    Safe to call from any thread.
+    """
     if callable(signal.getsignal(signal.SIGHUP)):
         os.kill(os.getpid(), signal.SIGHUP)
 
 
 def still_running() -> str:
-    """One line with the running local nodes and the command that stops them; empty if there are none."""
+    """Return a message that names the running local nodes and the command to stop them, or "" if none are running."""
     from dfs_core.local import DfsError, LocalCluster
 
     try:
@@ -49,12 +52,12 @@ def still_running() -> str:
     if not names:
         return ""
     root = f" --root {shell_word(str(cluster.root))}" if "DFS_HOME" in os.environ else ""
-    go = "goes" if len(names) == 1 else "go"
-    return f"dfs-tui: {', '.join(names)} {go} on running; this stops them: {_beside()} local down{root}"
+    verb = "is" if len(names) == 1 else "are"
+    return f"dfs-tui: {', '.join(names)} {verb} still running; stop with: {_dfs_core_command()} local down{root}"
 
 
-def _beside() -> str:
-    """The path of `dfs-core` as a shell finds it from here."""
+def _dfs_core_command() -> str:
+    """Return the command that runs this installation's `dfs-core` from the user's shell: its name, or else its path."""
     program = Path(sys.executable).with_name("dfs-core")
     found = shutil.which("dfs-core")
     if not program.exists() or (found and Path(found).samefile(program)):
@@ -64,21 +67,22 @@ def _beside() -> str:
 
 
 class Shutdown:
-    """`with Shutdown(restore)`: signals end the dashboard in good order.
+    """A context manager that turns signals into an orderly shutdown of the dashboard.
 
-    `restore` restores the terminal and may be called at any time, also while it runs. Before `leave` is set, a signal
-    raises SystemExit. With `is_process` it ends the process there and then: modules written in C ignore an exception
-    while they are imported, and the interpreter crashes when they are used.
+    `restore` restores the terminal and must be safe to call at any time, even during another call of itself. A signal
+    calls `leave`. Until that is set, a signal raises SystemExit, or exits the process immediately if `is_process` is
+    true: C extension modules ignore an exception during their import, and the interpreter later crashes when they are
+    used.
     """
 
     def __init__(self, restore: Callable[[], None], *, is_process: bool = False) -> None:
         self._restore, self._is_process = restore, is_process
         self._before: dict[signal.Signals, Any] = {}
         self._in_time = threading.Event()
-        self._told_at = 0.0
+        self._signal_at = 0.0
         self.leave: Callable[[], None] | None = None
-        self.last_message: Callable[[], str] = str  # printed at the very end; empty: nothing
-        self.code = 0  # exit code of the process; 0: there was no signal
+        self.last_message: Callable[[], str] = str  # returns the text to print at the very end, if any
+        self.code = 0  # exit code of the process; 0 if no signal arrived
 
     def __enter__(self) -> Shutdown:
         self.listen()
@@ -86,28 +90,28 @@ class Shutdown:
 
     def __exit__(self, *_: object) -> None:
         self._restore()  # the signal may have come before the terminal was set up completely
-        self._say_last()
-        self._limit(0)
+        self._print_last_message()
+        self._set_watchdog(0)
         for number, handler in self._before.items():
             signal.signal(number, handler)
 
     def listen(self) -> None:
-        """Install the signal handlers, again if somebody else has replaced them."""
+        """Install the signal handlers. Call this again if other code has replaced them."""
         for number in SIGNALS:
-            before = signal.signal(number, self._told)
+            before = signal.signal(number, self._handle_signal)
             self._before.setdefault(number, before if before is not None else signal.SIG_DFL)
 
     def settle(self) -> None:
-        """Allow more time after the terminal is restored."""
-        self._limit(SETTLE_S)
+        """Restart the watchdog with the longer timeout for stopping nodes. Call this once the terminal is restored."""
+        self._set_watchdog(SETTLE_S)
 
-    def _told(self, number: int, _: FrameType | None) -> None:
+    def _handle_signal(self, number: int, _: FrameType | None) -> None:
         if self.code:
-            if number != signal.SIGHUP and time.monotonic() - self._told_at > AGAIN_S:
-                self._at_once()
+            if number != signal.SIGHUP and time.monotonic() - self._signal_at > AGAIN_S:
+                self._exit_now()
             return
-        self.code, self._told_at = 128 + number, time.monotonic()
-        self._limit(LEAVE_S)
+        self.code, self._signal_at = 128 + number, time.monotonic()
+        self._set_watchdog(LEAVE_S)
         if self.leave is None:
             if self._is_process:
                 self._restore()
@@ -115,34 +119,35 @@ class Shutdown:
             raise SystemExit(self.code)
         self.leave()
 
-    def _say_last(self) -> None:
-        """Print the last message, once."""
+    def _print_last_message(self) -> None:
+        """Print the final message to standard error, unless it was already printed."""
         last_message, self.last_message = self.last_message, str
         if line := last_message():
             with contextlib.suppress(OSError):
-                sys.stderr.write(f"{line}\n")  # one call: print makes two, and the process may end between them
+                # A single write: print() makes two, and the process may exit between them
+                sys.stderr.write(f"{line}\n")
                 sys.stderr.flush()
 
-    def _limit(self, seconds: float) -> None:
-        """End the process after this time; 0: no limit."""
+    def _set_watchdog(self, seconds: float) -> None:
+        """Restart the watchdog, which forces an exit after `seconds`. A value of 0 turns it off."""
         self._in_time.set()
         self._in_time = in_time = threading.Event()
 
         def wait() -> None:
             if not in_time.wait(seconds):
-                self._at_once()
+                self._exit_now()
 
         if seconds:
             threading.Thread(target=wait, daemon=True).start()
 
-    def _at_once(self) -> NoReturn:
-        """End the process. Does not wait for a terminal that accepts no output."""
+    def _exit_now(self) -> NoReturn:
+        """Exit the process now, waiting at most RESTORE_S for the terminal to be restored."""
 
-        def give_back() -> None:
+        def restore_and_print() -> None:
             self._restore()
-            self._say_last()
+            self._print_last_message()
 
-        restoring = threading.Thread(target=give_back, daemon=True)
+        restoring = threading.Thread(target=restore_and_print, daemon=True)
         restoring.start()
         restoring.join(RESTORE_S)
         os._exit(self.code or 1)

@@ -1,9 +1,9 @@
-"""The first picture, drawn before Textual is imported.
+"""The splash screen, which is drawn before Textual is imported.
 
-Importing Textual takes several times as long as drawing two lines. So the command draws them itself, where the
-dashboard will draw them a moment later, and turns off the terminal's echo. Keys pressed meanwhile wait in the terminal
-and reach the dashboard. Textual's driver gets the original terminal settings, so that it restores those at the end, and
-draws this picture again after clearing the screen.
+Importing Textual takes several times as long as drawing two lines. So the command draws the headline and the tabs
+itself, where the dashboard will draw them a moment later, and turns off the terminal's echo. Keys pressed in the
+meantime wait in the terminal and reach the dashboard. Textual's driver is given the original terminal settings, so that
+it restores those on exit, and it redraws the splash screen after clearing the screen.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
     from dfs_tui.startup.terminal_capabilities import Capabilities
 
 ENTER, LEAVE = "\x1b[?1049h\x1b[?25l", "\x1b[?1049l\x1b[?25h"
-# Undoes what Textual's driver has set: pastes, wrapping, sizes, mouse, keys, focus.
+# Resets the modes that Textual's driver sets: bracketed paste, line wrap, resize reports, mouse, keyboard, focus.
 UNDO = "\x1b[?2004l\x1b[?7h\x1b[?2048l\x1b[?1016l\x1b[?1006l\x1b[?1015l\x1b[?1003l\x1b[?1000l\x1b[<u\x1b[?1004l"
 ACCENT, DIM, STRONG = "1;34", "2", "1"
 
 
 def first_picture(width: int, height: int, label: str, glyphs: Glyphs, *, colour: bool) -> str:
-    """The headline, the tabs and a text in the middle, never wider than the screen."""
+    """Return the escape sequences that draw the splash screen: the headline, the tabs and "Opening", cut to `width`."""
 
     def drawn(text: str, style: str) -> str:
         return f"\x1b[{style}m{text}\x1b[0m" if colour else text
@@ -43,23 +43,23 @@ def first_picture(width: int, height: int, label: str, glyphs: Glyphs, *, colour
             break
         tabs += drawn(text, ACCENT if not number else DIM) + "  "
         used += len(text) + 2
-    said = f"Opening {glyphs.ellipsis}"[:width]
-    middle, start = max(height // 2, 3), max((width - len(said)) // 2 + 1, 1)
-    return f"\x1b[H\x1b[2J{drawn(head, STRONG)}\x1b[2;1H {tabs}\x1b[{middle};{start}H{drawn(said, DIM)}"
+    message = f"Opening {glyphs.ellipsis}"[:width]
+    middle, start = max(height // 2, 3), max((width - len(message)) // 2 + 1, 1)
+    return f"\x1b[H\x1b[2J{drawn(head, STRONG)}\x1b[2;1H {tabs}\x1b[{middle};{start}H{drawn(message, DIM)}"
 
 
-class FirstPicture:
-    """`with FirstPicture(...)`: shows the picture; afterwards the terminal is restored, whatever happened."""
+class SplashScreen:
+    """A context manager that shows the splash screen on entry and always restores the terminal on exit."""
 
     def __init__(self, label: str, glyphs: Glyphs, variables: Mapping[str, str]) -> None:
         self._label, self._glyphs = label, glyphs
         self._colour = not variables.get("NO_COLOR")
         self._file = sys.__stderr__  # Textual writes to the same file
         self._before: list[Any] | None = None
-        self._picture = ""
+        self._frame = ""
         self._driven = False  # Textual's driver controls the terminal
 
-    def __enter__(self) -> FirstPicture:
+    def __enter__(self) -> SplashScreen:
         if self._file is None or not self._file.isatty() or not sys.stdin.isatty():
             return self
         self._before = termios.tcgetattr(sys.stdin)
@@ -67,15 +67,15 @@ class FirstPicture:
         quiet[3] &= ~(termios.ECHO | termios.ICANON)
         termios.tcsetattr(sys.stdin, termios.TCSANOW, quiet)
         width, height = os.get_terminal_size(self._file.fileno())
-        self._picture = first_picture(width, height, self._label, self._glyphs, colour=self._colour)
-        self._write(ENTER + self._picture)
+        self._frame = first_picture(width, height, self._label, self._glyphs, colour=self._colour)
+        self._write(ENTER + self._frame)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.restore()
 
     def restore(self) -> None:
-        """Restore the terminal, once, whoever controls it. Does nothing if the terminal is gone."""
+        """Restore the terminal, even if Textual has taken it over. Does nothing if it is already restored or gone."""
         before, self._before = self._before, None
         if before is None:
             return
@@ -83,25 +83,25 @@ class FirstPicture:
             termios.tcsetattr(sys.stdin, termios.TCSANOW, before)
             self._write(UNDO + LEAVE if self._driven else LEAVE)
 
-    def driver(self, asked: Capabilities | None = None) -> type[Driver] | None:
-        """Textual's driver for this terminal, continuing from this picture; None: Textual chooses.
+    def driver(self, detector: Capabilities | None = None) -> type[Driver] | None:
+        """Return a Textual driver class that takes over from the splash screen, or None to let Textual choose one.
 
-        `asked`: what finds out which pictures the terminal can draw.
+        `detector` finds out which image protocol the terminal supports.
         """
         if self._before is None or "TEXTUAL_DRIVER" in os.environ:
             return None
         from dfs_tui.startup.terminal_driver import BlockingDriver
 
-        before, picture, opening = self._before, self._picture, self
+        before, frame, splash = self._before, self._frame, self
 
-        class Overtaking(BlockingDriver):
-            """Starts with the original terminal settings and the picture that is already there."""
+        class SplashDriver(BlockingDriver):
+            """A driver that starts from the original terminal settings and keeps the splash screen visible."""
 
-            taken_over = False  # it starts again after every suspension
-            capabilities = asked
+            taken_over = False  # application mode starts again after every suspension
+            capabilities = detector
 
             def _get_terminal_size(self) -> tuple[int, int]:
-                """Ask the terminal: Textual would prefer COLUMNS and LINES, which may be from elsewhere."""
+                """Query the terminal for its size. Textual would prefer COLUMNS and LINES, which may be out of date."""
                 try:
                     width, height = os.get_terminal_size(self.fileno)
                 except OSError:
@@ -111,19 +111,19 @@ class FirstPicture:
             def start_application_mode(self) -> None:
                 if not self.taken_over:
                     termios.tcsetattr(self.fileno, termios.TCSANOW, before)
-                opening._driven = True
+                splash._driven = True
                 super().start_application_mode()
                 if not self.taken_over:
-                    self.write(picture)
+                    self.write(frame)
                 self.taken_over = True
 
             def stop_application_mode(self) -> None:
                 super().stop_application_mode()
-                opening._driven = False
+                splash._driven = False
 
-        return Overtaking
+        return SplashDriver
 
     def _write(self, text: str) -> None:
-        """Write without a buffer: a signal may come meanwhile, and restores the terminal from its handler."""
+        """Write to the terminal unbuffered, because a signal handler may interrupt this and restore the terminal."""
         assert self._file is not None
         os.write(self._file.fileno(), text.encode())

@@ -1,7 +1,8 @@
-"""Finds out which pictures the terminal can draw, when the first one is to be shown.
+"""Detect which image protocol the terminal supports, when the first image is about to be shown.
 
-Variables such as TERM_PROGRAM are lost on the way through ssh, and are inherited by other terminals. So the terminal is
-asked for its name and its features. Its answers arrive among the keys that the user presses, and are taken out there.
+Variables such as TERM_PROGRAM are unreliable: ssh drops them, and other terminals inherit them. So the terminal is
+queried for its name and features. Its replies arrive mixed with the user's key presses and are filtered out of the
+input.
 """
 
 from __future__ import annotations
@@ -21,52 +22,61 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from dfs_tui.files.terminal_images import Graphics, Protocol
 
-# Its name, the size of a cell, and last what every terminal answers: its features.
+# Query the terminal's name, its cell size and, last, its features (DA1), to which every terminal replies.
 QUESTION = "\x1b[>q\x1b[16t\x1b[c"
 ANSWER_S = 1.0
-_ANSWERS = re.compile(r"\x1bP>\|(?P<name>[^\x1b]*)\x1b\\|\x1b\[6;(?P<cell>\d+;\d+)t|\x1b\[\?(?P<features>[\d;]+)c")
-_BEGUN = re.compile(r"\x1b(P(>[^\x1b]*\x1b?)?|\[(\?[\d;]*|6[\d;]*)?)?\Z")  # an answer may arrive in two parts
-_SIXEL = "4"  # among the features
-_USUAL_CELL = (10, 20)
-_PLACEHOLDERS_SINCE = (0, 28)  # of kitty
-_ASK_TMUX = ("tmux", "display-message", "-p", "#{allow-passthrough} #{client_termtype}")
+_REPLIES = re.compile(r"\x1bP>\|(?P<name>[^\x1b]*)\x1b\\|\x1b\[6;(?P<cell>\d+;\d+)t|\x1b\[\?(?P<features>[\d;]+)c")
+_PARTIAL_REPLY = re.compile(r"\x1b(P(>[^\x1b]*\x1b?)?|\[(\?[\d;]*|6[\d;]*)?)?\Z")  # a reply may arrive in two parts
+_SIXEL = "4"  # the code for Sixel in the list of features
+_DEFAULT_CELL = (10, 20)
+_PLACEHOLDERS_SINCE = (0, 28)  # the first kitty version with Unicode placeholders
+_TMUX_QUERY = ("tmux", "display-message", "-p", "#{allow-passthrough} #{client_termtype}")
 
 
 class Capabilities:
-    """`wanted`: what the user's settings say. `write` exists while the dashboard has the terminal."""
+    """Detects the terminal's image protocol and cell size.
+
+    `wanted` is the value of the `pictures` setting. `write` is set only while the dashboard controls the terminal.
+    """
 
     def __init__(self, wanted: str, variables: Mapping[str, str]) -> None:
         self.known: Graphics | None = None
         self.write: Callable[[str], None] | None = None
         self._wanted = wanted
         self._in_tmux = bool(variables.get("TMUX"))
-        # These two would print the question, or cannot draw anyway.
-        self._mute = variables.get("TERM_PROGRAM") == "Apple_Terminal" or variables.get("TERM") in ("linux", "dumb")
-        self._deciding = threading.Lock()  # the detail and the dialog may need it at the same time
-        self._asked, self._patience = False, 0.0  # when the answer is no longer waited for
-        self._answered = threading.Event()
+        # These terminals would print the query as text, or cannot draw images anyway.
+        self._skip_query = variables.get("TERM_PROGRAM") == "Apple_Terminal" or variables.get("TERM") in (
+            "linux",
+            "dumb",
+        )
+        self._deciding = threading.Lock()  # the detail box and the preview dialog may call `graphics` concurrently
+        self._queried, self._deadline = False, 0.0  # the deadline for the terminal's reply
+        self._replied = threading.Event()
         self._name, self._features, self._cell = "", "", ""
-        self._held = ""  # of an answer that has begun
+        self._held = ""  # input that may be the start of a reply
 
     def graphics(self) -> Graphics | None:
-        """What draws pictures in this terminal; None: nothing does, or it has not answered yet. Blocks."""
-        with self._deciding:
-            if self._wanted == "blocks" or self._mute or self.write is None:
-                return None
-            if not self._asked:
-                self._asked, self._patience = True, time.monotonic() + ANSWER_S
-                self.write(QUESTION)
-            self._answered.wait(max(self._patience - time.monotonic(), 0))
-            if self.known is None and (protocol := self._protocol()) is not None:
-                from dfs_tui.files.terminal_images import Graphics  # imported here: few dashboards show pictures
+        """Return the image renderer for this terminal, or None if it supports no images or has not replied yet.
 
-                self.known = Graphics(protocol, _USUAL_CELL, in_tmux=self._in_tmux)
+        The first call queries the terminal and blocks for up to REPLY_S.
+        """
+        with self._deciding:
+            if self._wanted == "blocks" or self._skip_query or self.write is None:
+                return None
+            if not self._queried:
+                self._queried, self._deadline = True, time.monotonic() + ANSWER_S
+                self.write(QUESTION)
+            self._replied.wait(max(self._deadline - time.monotonic(), 0))
+            if self.known is None and (protocol := self._protocol()) is not None:
+                from dfs_tui.files.terminal_images import Graphics  # imported here, because few sessions show images
+
+                self.known = Graphics(protocol, _DEFAULT_CELL, in_tmux=self._in_tmux)
             if self.known is not None:
                 self.known.cell_size = self._cell_size()
             return self.known
 
     def clear(self) -> None:
-        """Delete all pictures from the terminal. Each is sent again when it is painted next."""
+        """Delete all images from the terminal. Each is sent again the next time it is painted."""
         if self.write is not None and self.known is not None:
             self.write(self.known.cleared())
 
@@ -74,13 +84,12 @@ class Capabilities:
         if self._wanted != "auto":
             return self._wanted  # type: ignore[return-value] # the settings accept nothing else
         name, passes = self._name, True
-        if name.startswith("tmux"):  # it answers for itself
+        if name.startswith("tmux"):  # tmux replies with its own name, not the outer terminal's
             passes, name = self._outside_of_tmux
         if name.startswith("ghostty") or (name.startswith("kitty") and _version(name) >= _PLACEHOLDERS_SINCE):
             return "kitty" if passes else None
-        if self._in_tmux or self._name.startswith(
-            "tmux"
-        ):  # it redraws its screen without the pictures of the other protocols
+        # When tmux redraws its screen, it drops the images of the other protocols.
+        if self._in_tmux or self._name.startswith("tmux"):
             return None
         if name.startswith(("iTerm2", "WezTerm")):
             return "iterm2"
@@ -88,58 +97,62 @@ class Capabilities:
 
     @cached_property
     def _outside_of_tmux(self) -> tuple[bool, str]:
-        """Does tmux let pictures through, and to which terminal?"""
+        """A pair: whether tmux passes images through, and the name of the terminal that tmux runs in."""
         try:
-            said = subprocess.run(_ASK_TMUX, capture_output=True, text=True, timeout=ANSWER_S, check=False).stdout
+            output = subprocess.run(_TMUX_QUERY, capture_output=True, text=True, timeout=ANSWER_S, check=False).stdout
         except (OSError, subprocess.SubprocessError):
             return False, ""
-        passes, _, name = said.strip().partition(" ")
+        passes, _, name = output.strip().partition(" ")
         return passes in ("1", "on", "all"), name
 
     def _cell_size(self) -> tuple[int, int]:
-        """The pixels of a cell, which change with the size of the letters."""
+        """Return the width and height of a character cell in pixels. They change with the font size."""
         try:
-            asked = fcntl.ioctl(sys.__stdin__.fileno(), termios.TIOCGWINSZ, b"\0" * 8)  # type: ignore[union-attr]
-            rows, columns, width, height = struct.unpack("HHHH", asked)
+            window_size = fcntl.ioctl(sys.__stdin__.fileno(), termios.TIOCGWINSZ, b"\0" * 8)  # type: ignore[union-attr]
+            rows, columns, width, height = struct.unpack("HHHH", window_size)
         except (AttributeError, OSError, ValueError):
             rows = columns = width = height = 0
         if rows and columns and width >= columns and height >= rows:
             return width // columns, height // rows
         high, _, wide = self._cell.partition(";")
-        return (int(wide), int(high)) if int(wide or 0) and int(high) else _USUAL_CELL
+        return (int(wide), int(high)) if int(wide or 0) and int(high) else _DEFAULT_CELL
 
-    # -- answers
+    # -- replies
 
     @property
     def listens(self) -> bool:
-        """May an answer be among the keys?"""
-        return self._asked and not self._answered.is_set()
+        """True if the terminal was queried and its reply may still arrive in the input."""
+        return self._queried and not self._replied.is_set()
 
     @property
     def holds(self) -> bool:
-        """Is there a beginning that may also be a key?"""
+        """True if the held-back input is so short that it may be a key, such as escape, and not the start of a
+        reply.
+        """
         return 0 < len(self._held) < 3
 
     def heard(self, text: str) -> str:
-        """What the user typed, without the terminal's answers."""
+        """Return the input `text` without the terminal's replies, which are recorded. An incomplete reply is held
+        back.
+        """
         text, self._held = self._held + text, ""
-        typed = _ANSWERS.sub(self._take, text)
-        if self.listens and (begun := _BEGUN.search(typed)):
-            self._held = begun[0]
-            typed = typed[: begun.start()]
+        typed = _REPLIES.sub(self._record_reply, text)
+        if self.listens and (partial_reply := _PARTIAL_REPLY.search(typed)):
+            self._held = partial_reply[0]
+            typed = typed[: partial_reply.start()]
         return typed
 
     def release(self) -> str:
-        """The beginning that was none."""
+        """Return and clear the held-back input, once it has turned out not to be the start of a reply."""
         held, self._held = self._held, ""
         return held
 
-    def _take(self, answer: re.Match[str]) -> str:
-        self._name = answer["name"] or self._name
-        self._cell = answer["cell"] or self._cell
-        if answer["features"]:
-            self._features = answer["features"]
-            self._answered.set()
+    def _record_reply(self, reply: re.Match[str]) -> str:
+        self._name = reply["name"] or self._name
+        self._cell = reply["cell"] or self._cell
+        if reply["features"]:
+            self._features = reply["features"]
+            self._replied.set()
         return ""
 
 

@@ -1,10 +1,11 @@
 """A terminal driver for Textual that blocks until a key is pressed.
 
-Textual's own looks for a key ten times a second, which is a fifth of the processor time of an idle dashboard. Only
-after a lone escape does the driver wait for a tenth of a second: it may be the first byte of a longer key.
+Textual's own driver polls for input ten times a second, which accounts for a fifth of an idle dashboard's CPU time.
+This driver uses a timeout (a tenth of a second) only after a lone escape byte, which may be the start of a longer key
+sequence.
 
-The dashboard ends when its terminal is gone. Textual would continue without it, or block for ever once its output
-buffer is full.
+The driver also ends the dashboard when the terminal is gone. Textual would keep running without it, or block forever
+once its output buffer is full.
 """
 
 from __future__ import annotations
@@ -26,13 +27,15 @@ from dfs_tui.startup.shutdown import hang_up
 from dfs_tui.startup.terminal_capabilities import Capabilities
 from dfs_tui.widgets.screen_diff import ScreenDiff
 
-LOOK_S = 0.1  # the longest pause within a key sequence
+SEQUENCE_TIMEOUT_S = 0.1  # the longest pause within a key sequence
 READ_BYTES = 4096
 STOP_S = 0.05
 
 
 class TerminalOutput:
-    """The terminal's output. After the terminal is gone, writes are ignored and `hang_up` has been called."""
+    """A wrapper for the terminal's output file. The first failed write calls `hang_up`, and later writes are
+    ignored.
+    """
 
     def __init__(self, file: IO[str]) -> None:
         self._file = file
@@ -59,24 +62,26 @@ class TerminalOutput:
 
 
 class BlockingDriver(LinuxDriver):
-    """Ends as fast as Textual's own driver: `disable_input` wakes the input thread.
+    """A Textual driver whose input thread blocks instead of polling. `disable_input` wakes it, so it still stops
+    quickly.
 
-    `capabilities`: asks the terminal which pictures it can draw; None: it gets none.
+    `capabilities` detects the terminal's image protocol. If it is None, no images are drawn.
     """
 
     capabilities: Capabilities | None = None
 
     def __init__(self, app: App[object], **options: Any) -> None:
         super().__init__(app, **options)
-        self.painting = getattr(app, "painting", ScreenDiff())
+        self.screen_diff = getattr(app, "screen_diff", ScreenDiff())
         assert self._file is not None
         self._file = TerminalOutput(self._file)  # type: ignore[assignment]
-        self._ended, self._end = os.pipe()  # becomes readable when the thread must end
+        self._ended, self._end = os.pipe()  # becomes readable when the input thread must exit
 
     def _sigtstp_application(self, *_: object) -> None:
-        """Stop the whole job, as a terminal does for ctrl+z: `make run` would otherwise keep the terminal.
+        """Suspend the whole process group, as a terminal does on ctrl+z.
 
-        Textual sends SIGSTOP to this process alone. The kernel ignores SIGTSTP where no shell could continue the job.
+        Textual sends SIGSTOP to this process only, so a parent such as `make run` would keep the terminal. SIGTSTP is
+        also safer: the kernel ignores it if there is no shell that could resume the job.
         """
         if self._auto_restart:
             self.suspend_application_mode()
@@ -92,8 +97,8 @@ class BlockingDriver(LinuxDriver):
         self._sigcont_application()
 
     def write(self, data: str) -> None:
-        """Write to the terminal what it does not show yet, with pictures as it understands them."""
-        data = self.painting.sent(data)
+        """Write the part of `data` that changes the screen, with images encoded in the terminal's protocol."""
+        data = self.screen_diff.sent(data)
         if self.capabilities is not None and self.capabilities.known is not None:
             data = self.capabilities.known.drawn(data)
         super().write(data)
@@ -118,13 +123,13 @@ class BlockingDriver(LinuxDriver):
             os.read(self._ended, 1)
 
     def run_input_thread(self) -> None:
-        """Pass on keys, pastes and clicks until the input is disabled or the terminal is gone."""
+        """Read keys, pastes and clicks and send them to the app, until input is disabled or the terminal is gone."""
         parser = XTermParser(self._debug)
         decode = getincrementaldecoder("utf-8")("replace").decode  # a terminal may send Latin-1
-        answers = self.capabilities or Capabilities("blocks", {})
+        detector = self.capabilities or Capabilities("blocks", {})
 
         def feed(text: str) -> None:
-            if text:  # empty within a character; the parser would take it for the end
+            if text:  # empty in the middle of a multi-byte character; the parser would take that for EOF
                 for event in parser.feed(text):
                     self.process_message(event)
 
@@ -132,7 +137,9 @@ class BlockingDriver(LinuxDriver):
             selector.register(self.fileno, selectors.EVENT_READ)
             selector.register(self._ended, selectors.EVENT_READ)
             while not self.exit_event.is_set():
-                ready = selector.select(None if parser._timeout_time is None and not answers.holds else LOOK_S)
+                ready = selector.select(
+                    None if parser._timeout_time is None and not detector.holds else SEQUENCE_TIMEOUT_S
+                )
                 if any(key.fd == self.fileno for key, _ in ready):
                     try:
                         data = os.read(self.fileno, READ_BYTES)
@@ -141,8 +148,8 @@ class BlockingDriver(LinuxDriver):
                     if not data:
                         hang_up()
                         return
-                    feed(answers.heard(decode(data)) if answers.listens else decode(data))
-                elif answers.holds:
-                    feed(answers.release())
+                    feed(detector.heard(decode(data)) if detector.listens else decode(data))
+                elif detector.holds:
+                    feed(detector.release())
                 for event in parser.tick():
                     self.process_message(event)

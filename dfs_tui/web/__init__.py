@@ -1,1 +1,1 @@
-"""The dashboard in a browser."""
+"""Serve the dashboard to a web browser (`dfs-tui --web`)."""

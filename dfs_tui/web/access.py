@@ -1,19 +1,19 @@
-"""Decides who may use the dashboard in a browser. Independent of sockets and the HTTP library.
+"""Access control for the dashboard in a browser. It does not depend on sockets or the HTTP library.
 
-On a machine with several users, each of them can connect to the port, and so can every web page through the user's
-browser. So a request must pass four checks:
+Every user of the machine can connect to the port, and so can every web page, through the user's browser. So a request
+must pass four checks:
 
-- **Host**: is the server addressed by its own name? This rejects foreign domains that point to this address (DNS
-  rebinding).
-- **Origin**: for the WebSocket and the form, does the request come from our page? A foreign page can make a browser
-  send cookies, but not another Origin.
-- **Token**: the printed link has 256 random bits and works once. It is exchanged for a cookie; the next browser needs
-  the next link. On other addresses than this machine's own, the password is required as well, and three wrong ones
-  invalidate the link.
-- **Cookie**: HttpOnly, SameSite=Strict, and valid only below a random path. Browsers send cookies to every port of a
-  host, and another user's server on another port must not receive ours.
+- **Host**: the request must address the server by its own name. This rejects foreign domains that resolve to this
+  address (DNS rebinding).
+- **Origin**: WebSocket and form requests must come from our page. A foreign page can make a browser send cookies, but
+  cannot forge the Origin.
+- **Token**: the printed login link has 256 random bits and works once. It is exchanged for a cookie; the next browser
+  needs the next link. On a non-loopback address, a password is required as well, and three wrong passwords invalidate
+  the link.
+- **Cookie**: it is HttpOnly, SameSite=Strict, and valid only below a random path. Browsers send cookies to every port
+  of a host, and another user's server on another port must not receive ours.
 
-Nothing is kept after the process ends.
+Tokens and cookies are kept only in memory.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ LOOPBACK_NAMES = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 class TokenCheck(Enum):
-    """The result of showing a token."""
+    """The result of checking a login token and, if required, the password."""
 
     ADMITTED = "admitted"
     PASSWORD_WANTED = "password"
@@ -51,22 +51,24 @@ class ListenAddress:
 
     @property
     def is_loopback(self) -> bool:
-        """Can only this machine reach it?"""
+        """True if this is a loopback address, which only this machine can reach."""
         return self.host == "localhost" or (_is_address(self.host) and ipaddress.ip_address(self.host).is_loopback)
 
     @property
     def is_everywhere(self) -> bool:
-        """Does it stand for all addresses of this machine?"""
+        """True if this is a wildcard address (0.0.0.0 or ::), which listens on all interfaces."""
         return _is_address(self.host) and ipaddress.ip_address(self.host).is_unspecified
 
     @property
     def text(self) -> str:
-        """The address as in a URL."""
+        """The address as HOST:PORT for a URL, with an IPv6 address in brackets."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 def parse_address(text: str, port: int) -> ListenAddress:
-    """Parse HOST:PORT; either may be missing. ValueError says what is wrong."""
+    """Parse HOST:PORT. The host defaults to 127.0.0.1 and the port to `port`. Raises ValueError if the port is
+    invalid.
+    """
     host, given = text, ""
     if text.startswith("["):
         host, _, rest = text[1:].partition("]")
@@ -82,68 +84,74 @@ def parse_address(text: str, port: int) -> ListenAddress:
 
 @dataclass
 class AccessControl:
-    """The checks of one server. `where` has the port that is actually in use."""
+    """The login token, password and cookies of one web server, and the checks of requests against them.
+
+    `address` must have the port that the server actually listens on.
+    """
 
     where: ListenAddress
     password: str = field(default="", repr=False)
     place: str = field(default_factory=lambda: secrets.token_urlsafe(16), repr=False)
     _token: str = field(default="", repr=False)
-    _wrong: int = 0
+    _wrong_passwords: int = 0
     _cookies: set[bytes] = field(default_factory=set, repr=False)
 
     def __post_init__(self) -> None:
         if not self.where.is_loopback and len(self.password) < PASSWORD_LENGTH_MIN:
             raise ValueError(
-                f"{self.where.host} can be reached from elsewhere: "
+                f"{self.where.host} is reachable from other machines: "
                 f"a password of at least {PASSWORD_LENGTH_MIN} characters is needed"
             )
         self.new_token()
 
-    # -- the link
+    # -- the login link
 
     def new_token(self) -> str:
-        """Create the secret of a new link. The one before becomes invalid."""
+        """Create and return the token for a new login link. The previous link becomes invalid."""
         self._token = secrets.token_urlsafe(SECRET_BYTES)
-        self._wrong = 0
+        self._wrong_passwords = 0
         return self._token
 
     @property
     def link(self) -> str:
-        """The URL to open in a browser, once."""
+        """The current one-time login URL."""
         where = ListenAddress("127.0.0.1", self.where.port) if self.where.is_everywhere else self.where
         return f"http://{where.text}/enter?token={self._token}"
 
     def enter(self, token: str, password: str | None) -> TokenCheck:
-        """Check a token, and a password if one is required."""
+        """Check a login token, and the password if one is required. Success or too many wrong passwords use up the
+        token.
+        """
         if not self._token or not _same(token, self._token):
             return TokenCheck.REFUSED
         if self.password:
             if password is None:
                 return TokenCheck.PASSWORD_WANTED
             if not _same(password, self.password):
-                self._wrong += 1
-                if self._wrong >= WRONG_MAX:
+                self._wrong_passwords += 1
+                if self._wrong_passwords >= WRONG_MAX:
                     self._token = ""
                     return TokenCheck.REFUSED
                 return TokenCheck.PASSWORD_WRONG
-        self._token = ""  # it works once
+        self._token = ""  # a token works only once
         return TokenCheck.ADMITTED
 
     def new_cookie(self) -> str:
-        """Create a cookie for a browser that was admitted."""
+        """Create and return a session cookie for a browser that has logged in."""
         cookie = secrets.token_urlsafe(SECRET_BYTES)
         self._cookies.add(_digest(cookie))
         return cookie
 
     def knows(self, cookie: str | None) -> bool:
-        """Was this cookie issued here?"""
+        """Return whether this server issued the cookie."""
         return cookie is not None and _digest(cookie) in self._cookies
 
-    # -- the browser
+    # -- request headers
 
     def is_addressed(self, host: str | None) -> bool:
-        """Does the Host header name this server? If it listens on all addresses, any IP address is accepted, but no
-        other name.
+        """Return whether the Host header names this server.
+
+        On a non-loopback address, any IP address is accepted too, but no other host name.
         """
         name, port = _split(host or "")
         if port != self.where.port:
@@ -153,7 +161,7 @@ class AccessControl:
         return not self.where.is_loopback and _is_address(name)
 
     def is_own_page(self, origin: str | None, host: str | None) -> bool:
-        """Does the Origin header name the same server as the Host header?"""
+        """Return whether the Origin header names the same server as the Host header."""
         if not origin or not host:
             return False
         parts = urlsplit(origin)
@@ -165,7 +173,7 @@ def _same(given: str, wanted: str) -> bool:
 
 
 def _digest(cookie: str) -> bytes:
-    return blake2b(cookie.encode(), digest_size=32).digest()  # the time of a lookup would leak the cookie itself
+    return blake2b(cookie.encode(), digest_size=32).digest()  # hashed, so that lookup timing does not leak the cookie
 
 
 def _split(host: str) -> tuple[str, int]:

@@ -1,7 +1,7 @@
-"""A driver for Textual in a browser window that ends when the window is closed.
+"""A Textual driver for a dashboard in a browser window, which ends the dashboard when the window is closed.
 
-Standard input and output are pipes to the server. Textual's own driver continues or fails while drawing when they are
-closed, and it takes over signals that nobody handles then.
+Standard input and output are pipes to the web server. When they are closed, Textual's own driver keeps running or fails
+while drawing. It also takes over signals and then leaves them unhandled.
 """
 
 from __future__ import annotations
@@ -18,24 +18,24 @@ from textual.drivers.web_driver import WebDriver
 from dfs_tui.startup.shutdown import hang_up
 from dfs_tui.widgets.screen_diff import ScreenDiff
 
-TAKEN = (signal.SIGINT, signal.SIGTERM)  # signals that Textual takes over
+REPLACED_SIGNALS = (signal.SIGINT, signal.SIGTERM)  # signals whose handlers Textual replaces
 
 
 class BrowserDriver(WebDriver):
-    """Restores the signal handlers that were set before it started."""
+    """A web driver that keeps the dashboard's signal handlers and calls `hang_up` when a pipe to the server closes."""
 
     def __init__(self, app: App[object], **options: Any) -> None:
         super().__init__(app, **options)
         self._write = partial(self._send, self.fileno)
         self._gone = False
-        self.painting = getattr(app, "painting", ScreenDiff())
+        self.screen_diff = getattr(app, "screen_diff", ScreenDiff())
 
     def write(self, data: str) -> None:
-        """Write what the window does not show yet."""
-        super().write(self.painting.sent(data))
+        """Send the part of `data` that changes the screen to the browser window."""
+        super().write(self.screen_diff.sent(data))
 
     def start_application_mode(self) -> None:
-        before = {number: signal.getsignal(number) for number in TAKEN}
+        before = {number: signal.getsignal(number) for number in REPLACED_SIGNALS}
         super().start_application_mode()
         for number, handler in before.items():
             asyncio.get_running_loop().remove_signal_handler(number)

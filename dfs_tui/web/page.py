@@ -1,7 +1,7 @@
-"""The two pages: the terminal, and the form for the password. Everything in them comes from this server.
+"""The two HTML pages of the web dashboard: the terminal and the password form. They load nothing from other servers.
 
-The page of textual-serve loads a font from elsewhere and opens downloads at the server's root, where our cookie is not
-sent. This page uses fonts of the system and downloads below its own path.
+The page that textual-serve provides loads a font from another site, and opens downloads at the server's root, where our
+cookie is not sent. Our page uses only local fonts and downloads below its own path.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ window.open = (url, target) => {
 
 
 def policy(nonce: str) -> str:
-    """The Content-Security-Policy of a page."""
+    """Return the Content-Security-Policy header for a page whose inline script has this nonce."""
     return "; ".join(
         [
             "default-src 'none'",
@@ -77,7 +77,7 @@ def policy(nonce: str) -> str:
 
 
 def terminal_page(title: str, nonce: str) -> str:
-    """The page with the dashboard."""
+    """Return the HTML page that shows the dashboard in a terminal emulator."""
     return f"""<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>{escape(title)}</title>
 <link rel="stylesheet" href="static/css/xterm.css"><style>{_STYLE}</style></head>
@@ -91,12 +91,12 @@ def terminal_page(title: str, nonce: str) -> str:
 """
 
 
-def password_page(token: str, said: str) -> str:
-    """The form for the password; `said` is the error of the last try."""
+def password_page(token: str, error: str) -> str:
+    """Return the HTML page with the password form. `error` is the message about the previous attempt, if any."""
     return f"""<!DOCTYPE html>
 <html lang="en"><head><meta charset="utf-8"><title>dfs</title><style>{_STYLE}</style></head>
 <body><form method="post" action="/enter">
 <input type="hidden" name="token" value="{escape(token, quote=True)}">
 <label>Password of this dashboard <input type="password" name="password" autofocus></label>
-<button>Open</button><p>{escape(said)}</p></form></body></html>
+<button>Open</button><p>{escape(error)}</p></form></body></html>
 """

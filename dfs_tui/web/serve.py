@@ -1,4 +1,4 @@
-"""`dfs-tui --web`: listen, print a link, and print the next one after each use, until ctrl+c."""
+"""`dfs-tui --web`: run the web server until ctrl+c, and print a new one-time login link whenever one is used."""
 
 from __future__ import annotations
 
@@ -15,74 +15,78 @@ from collections.abc import Mapping, Sequence
 from dfs_tui.web.access import PASSWORD_LENGTH_MIN, AccessControl, ListenAddress, parse_address
 from dfs_tui.web.server import WebServer, listening
 
-PORT = 7480  # as that of `dfs-core serve s3`, which people open in a browser, too
-PORTS = 10  # further ones that are tried if nobody has named one
+PORT = 7480  # the same port as `dfs-core serve s3`, which users also open in a browser
+PORTS = 10  # how many following ports to try if the user did not specify one
 PASSWORD = "DFS_WEB_PASSWORD"
 
 
 def main(where: str, arguments: Sequence[str], title: str) -> int:
-    """Serve until interrupted. Returns the exit code."""
+    """Serve the dashboard at the address `where` until interrupted, and return the exit code."""
     try:
         address = parse_address(where, PORT)
-        taken = bound(address, others=0 if address == parse_address(where, 0) else PORTS)
-        address = ListenAddress(address.host, taken.getsockname()[1])
+        listener = bound(address, others=0 if address == parse_address(where, 0) else PORTS)
+        address = ListenAddress(address.host, listener.getsockname()[1])
         access = AccessControl(address, password_for(address, os.environ))
     except (ValueError, OSError) as error:
         print(f"dfs-tui: --web: {error}", file=sys.stderr)
         return 2
     os.environ.pop(PASSWORD, None)  # the dashboards must not inherit it
     with contextlib.suppress(KeyboardInterrupt):
-        return asyncio.run(serve(taken, access, [sys.executable, "-m", "dfs_tui", *arguments], title))
+        return asyncio.run(serve(listener, access, [sys.executable, "-m", "dfs_tui", *arguments], title))
     return 0
 
 
 def password_for(address: ListenAddress, variables: Mapping[str, str]) -> str:
-    """The required password: none on this machine's own address, else from the variable or typed now."""
+    """Return the password that browsers must enter: the value of DFS_WEB_PASSWORD, or else one typed at a prompt.
+
+    On a loopback address the password is optional, and there is no prompt. Raises ValueError if a password is required
+    and there is no terminal to ask on.
+    """
     given = variables.get(PASSWORD, "")
     if given or address.is_loopback:
         return given
     if not sys.stdin.isatty():
-        raise ValueError(f"{address.host} can be reached from elsewhere: set {PASSWORD}")
+        raise ValueError(f"{address.host} is reachable from other machines: set {PASSWORD}")
     return getpass.getpass(f"Password for browsers, at least {PASSWORD_LENGTH_MIN} characters: ")
 
 
 def bound(address: ListenAddress, *, others: int = 0) -> socket.socket:
-    """A socket with this address, on a free port in place of 0.
+    """Return a socket bound to `address`. Port 0 picks a free port.
 
-    OSError: it cannot be used, or is taken and so are as many `others` after it.
+    If the port is in use, up to `others` following ports are tried. Raises OSError if none can be bound.
     """
-    taken = socket.socket(socket.AF_INET6 if ":" in address.host else socket.AF_INET)
+    listener = socket.socket(socket.AF_INET6 if ":" in address.host else socket.AF_INET)
     try:
-        taken.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, address.port != 0)
-        taken.bind((address.host, address.port))
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, address.port != 0)
+        listener.bind((address.host, address.port))
     except BaseException as error:
-        taken.close()
+        listener.close()
         if others and isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             return bound(ListenAddress(address.host, address.port + 1), others=others - 1)
         raise
-    return taken
+    return listener
 
 
-async def serve(taken: socket.socket, access: AccessControl, command: Sequence[str], title: str) -> int:
-    """Serve until cancelled or interrupted."""
+async def serve(listener: socket.socket, access: AccessControl, command: Sequence[str], title: str) -> int:
+    """Serve the dashboard on `listener` and print login links, until cancelled or a signal arrives."""
 
-    def say() -> None:
+    def print_link() -> None:
         print(f"\nOpen this link in a browser; it works once:\n\n  {access.link}\n", flush=True)
 
     def admitted() -> None:
         access.new_token()
-        say()
+        print_link()
 
-    over = asyncio.Event()
+    stopped = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        asyncio.get_running_loop().add_signal_handler(number, over.set)
+        asyncio.get_running_loop().add_signal_handler(number, stopped.set)
     server = WebServer(access, command, title, admitted)
-    async with listening(server.application(), taken):
+    async with listening(server.application(), listener):
         if not access.where.is_loopback:
-            print("What goes over the network is not encrypted: put a TLS proxy or an SSH tunnel in between.")
+            print("Network traffic is not encrypted: use a TLS proxy or an SSH tunnel.")
         if access.where.is_everywhere:
-            print("From another machine, put this one's address for 127.0.0.1 in the link.")
-        say()
-        print("ctrl+c ends it. The nodes go on.", flush=True)
-        await over.wait()
+            print("On another machine, replace 127.0.0.1 in the link with this machine's address.")
+        print_link()
+        print("ctrl+c stops the web server. The nodes keep running.", flush=True)
+        await stopped.wait()
     return 0

@@ -1,7 +1,7 @@
-"""Serves the dashboard to browsers. Each window gets a process of its own, through textual-serve.
+"""The HTTP server that serves the dashboard to browsers. Each window gets its own process, through textual-serve.
 
 Every request passes `_guard` first. Without a cookie, only `/enter` is allowed, and it requires the token. Everything
-else requires the cookie, and the WebSocket an Origin as well. A refusal does not say what would have been right.
+else requires the cookie, and the WebSocket also requires a matching Origin. A refusal never reveals the expected value.
 """
 
 from __future__ import annotations
@@ -26,17 +26,20 @@ from dfs_tui.transfers.temp_dirs import PrivateFolder
 from dfs_tui.web import page
 from dfs_tui.web.access import COOKIE, AccessControl, TokenCheck
 
-BROWSERS_MAX = 8  # windows at once; each one is a process
+BROWSERS_MAX = 8  # concurrent windows; each one is a process
 FORM_BYTES_MAX = 4096
 MESSAGE_BYTES_MAX = 1 << 20  # the largest message from a window: a large paste
-LEAVE_S = 15.0  # for a dashboard whose window was closed, because it may have to stop nodes
+LEAVE_S = 15.0  # time for a dashboard to exit after its window closes; it may have to stop nodes
 SIDE_MAX = 1000  # largest width and height in cells
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 
 class WebServer:
-    """Serves the command `arguments` after the checks of `door`. `admitted` is called when a link was used."""
+    """Runs the command `arguments` for each browser window that passes the checks of `access`.
+
+    `admitted` is called whenever a login link has been used.
+    """
 
     def __init__(
         self, access: AccessControl, arguments: Sequence[str], title: str, admitted: Callable[[], None]
@@ -47,36 +50,36 @@ class WebServer:
         self._admitted = admitted
         self._downloads = DownloadManager()
         self._windows = 0
-        self._uploads: dict[str, tuple[AppService, Path]] = {}  # by window: its dashboard, and a folder
+        self._uploads: dict[str, tuple[AppService, Path]] = {}  # by window: its dashboard and its upload directory
 
     def application(self) -> web.Application:
-        """All routes, guarded."""
+        """Return the aiohttp application, with the access checks in front of every route."""
         app = web.Application(middlewares=[self._guard], client_max_size=FORM_BYTES_MAX)
-        place = f"/{self._access.place}"
+        prefix = f"/{self._access.place}"
         app.add_routes(
             [
                 web.get("/enter", self._enter),
                 web.post("/enter", self._enter),
-                web.get(f"{place}/", self._index),
-                web.get(f"{place}/ws/{{window}}", self._websocket),
-                web.post(f"{place}/upload/{{window}}/{{name}}", self._upload),
-                web.get(f"{place}/download/{{key}}", self._download),
-                web.static(f"{place}/static", Path(str(files("textual_serve"))) / "static"),
+                web.get(f"{prefix}/", self._index),
+                web.get(f"{prefix}/ws/{{window}}", self._websocket),
+                web.post(f"{prefix}/upload/{{window}}/{{name}}", self._upload),
+                web.get(f"{prefix}/download/{{key}}", self._download),
+                web.static(f"{prefix}/static", Path(str(files("textual_serve"))) / "static"),
             ]
         )
         return app
 
-    # -- admission
+    # -- login
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
         access = self._access
         if not access.is_addressed(request.headers.get("Host")):
             raise web.HTTPMisdirectedRequest(text="Wrong host name: open the printed link.\n")
-        acts = request.method != "GET" or request.headers.get("Upgrade", "").lower() == "websocket"
+        changes_state = request.method != "GET" or request.headers.get("Upgrade", "").lower() == "websocket"
         origin = request.headers.get("Origin")
-        if (acts or origin) and not access.is_own_page(origin, request.headers.get("Host")):
-            raise web.HTTPForbidden(text="Only this server's own page may ask for that.\n")
+        if (changes_state or origin) and not access.is_own_page(origin, request.headers.get("Host")):
+            raise web.HTTPForbidden(text="Requests from other web pages are not allowed.\n")
         if request.path != "/enter" and not access.knows(request.cookies.get(COOKIE)):
             raise web.HTTPForbidden(text="Open the link that dfs-tui printed. It works once.\n")
         response = await handler(request)
@@ -103,9 +106,9 @@ class WebServer:
                 return _html(page.password_page(token, ""))
             case TokenCheck.PASSWORD_WRONG:
                 return _html(page.password_page(token, "Wrong password."), status=403)
-        raise web.HTTPForbidden(text="This link is not valid, or was used already. dfs-tui has printed a new one.\n")
+        raise web.HTTPForbidden(text="This link is not valid, or was already used. dfs-tui has printed a new one.\n")
 
-    # -- after admission
+    # -- after login
 
     async def _index(self, request: web.Request) -> web.StreamResponse:
         nonce = secrets.token_urlsafe(12)
@@ -119,11 +122,11 @@ class WebServer:
         self._windows += 1
         try:
             async with self._dashboard(socket, _side(request, "width", 80), _side(request, "height", 24)) as service:
-                with PrivateFolder() as folder:
-                    self._uploads[request.match_info["window"]] = service, folder
+                with PrivateFolder() as directory:
+                    self._uploads[request.match_info["window"]] = service, directory
                     async for message in socket:
                         if message.type is WSMsgType.TEXT:
-                            await _pass_on(message.data, socket, service)
+                            await _forward_message(message.data, socket, service)
         finally:
             self._windows -= 1
             self._uploads.pop(request.match_info["window"], None)
@@ -131,7 +134,7 @@ class WebServer:
 
     @contextlib.asynccontextmanager
     async def _dashboard(self, socket: web.WebSocketResponse, width: int, height: int) -> AsyncIterator[AppService]:
-        """Run a dashboard for one window. It has ended when the block is left."""
+        """Run a dashboard process for one browser window, and stop it when the `async with` block exits."""
         service = AppService(
             self._command,
             write_bytes=socket.send_bytes,
@@ -143,17 +146,19 @@ class WebServer:
         try:
             yield service
         finally:
-            await _end(service)
+            await _stop_dashboard(service)
 
     async def _upload(self, request: web.Request) -> web.StreamResponse:
-        """Write a file that was dropped on a window to its folder, and paste its path like a terminal."""
+        """Save a file that was dropped on a browser window, and paste its path into the dashboard as a terminal
+        would.
+        """
         if request.match_info["window"] not in self._uploads:
             raise web.HTTPNotFound(text="This window has no dashboard.\n")
-        service, folder = self._uploads[request.match_info["window"]]
+        service, directory = self._uploads[request.match_info["window"]]
         wanted = request.match_info["name"].rpartition("/")[2]
         name = "".join(char if char.isprintable() else "_" for char in wanted).strip(".") or "file"
         try:
-            path = await asyncio.to_thread(tempfile.mkdtemp, dir=folder)
+            path = await asyncio.to_thread(tempfile.mkdtemp, dir=directory)
             with (Path(path) / name).open("xb") as file:
                 async for data in request.content.iter_chunked(MESSAGE_BYTES_MAX):
                     await asyncio.to_thread(file.write, data)
@@ -178,15 +183,15 @@ class WebServer:
         return response
 
 
-async def _end(service: AppService) -> None:
-    """Tell the dashboard that its window is gone, then close its input, and end it if it does not leave."""
+async def _stop_dashboard(service: AppService) -> None:
+    """Stop a dashboard process: notify it that its window is gone, close its input, and kill it after a timeout."""
     process = service._process
     assert process is not None
     with contextlib.suppress(TimeoutError, ConnectionError):
         async with asyncio.timeout(LEAVE_S):
-            await service.stop()  # returns early if the window was closed during a drawing
+            await service.stop()  # returns early if the window was closed in the middle of a frame
     assert process.stdin is not None
-    process.stdin.close()  # otherwise its pipe outlives the window, and perhaps the loop
+    process.stdin.close()  # otherwise the pipe outlives the window, and perhaps the event loop
     with contextlib.suppress(ConnectionError):
         await process.stdin.wait_closed()
     reading = asyncio.create_task(_drain(process))
@@ -201,15 +206,18 @@ async def _end(service: AppService) -> None:
 
 
 async def _drain(process: asyncio.subprocess.Process) -> None:
-    """Read the remaining output, because a process blocks when its pipe is full."""
+    """Read and discard the process's remaining output, because it would block on a full pipe."""
     assert process.stdout is not None
     with contextlib.suppress(ConnectionError):
         while await process.stdout.read(MESSAGE_BYTES_MAX):
             pass
 
 
-async def _pass_on(text: str, socket: web.WebSocketResponse, service: AppService) -> None:
-    """Handle one message of the page. Invalid ones are dropped, because the user can edit the page."""
+async def _forward_message(text: str, socket: web.WebSocketResponse, service: AppService) -> None:
+    """Forward one WebSocket message from the page to the dashboard. Invalid messages are ignored.
+
+    They must be expected, because the user can edit the page.
+    """
     try:
         match json.loads(text):
             case ["stdin", str(data)]:
@@ -231,8 +239,8 @@ def _bounded(side: int) -> int:
 
 
 def _side(request: web.Request, name: str, otherwise: int) -> int:
-    said = request.query.get(name, "")
-    return _bounded(int(said)) if said.isdecimal() else otherwise
+    value = request.query.get(name, "")
+    return _bounded(int(value)) if value.isdecimal() else otherwise
 
 
 def _html(text: str, *, status: int = 200, nonce: str = "") -> web.Response:
@@ -242,12 +250,15 @@ def _html(text: str, *, status: int = 200, nonce: str = "") -> web.Response:
 
 
 @contextlib.asynccontextmanager
-async def listening(application: web.Application, taken: socket.socket) -> AsyncIterator[None]:
-    """Listen on this socket, and close it at the end. OSError: another program listens there."""
+async def listening(application: web.Application, listener: socket.socket) -> AsyncIterator[None]:
+    """Serve `application` on the socket `listener` during the `async with` block, then close the socket.
+
+    Raises OSError if another program already listens on its address.
+    """
     runner = web.AppRunner(application, access_log=None)
     await runner.setup()
     try:
-        await web.SockSite(runner, taken).start()
+        await web.SockSite(runner, listener).start()
         yield
     finally:
         await runner.cleanup()

@@ -1,4 +1,4 @@
-"""The command: what it prints, what it refuses, what it builds."""
+"""The `dfs-tui` command: its output, its usage errors and the clusters that it selects."""
 
 import subprocess
 import sys
@@ -70,7 +70,7 @@ def test_an_existing_recording_is_not_overwritten(tmp_path, capsys, monkeypatch)
 
 
 @pytest.mark.parametrize("arguments", ["", "--demo", "--control /a --connect b:1", "--connect b:1", "--data-dir /d"])
-def test_the_first_picture_names_the_first_cluster_and_nothing_is_started_for_it(arguments):
+def test_the_splash_screen_names_the_first_cluster_and_nothing_is_started_for_it(arguments):
     options = command.options_of(arguments.split())
     first = command.clusters_of(options)[0]
     assert command.first_label(options) == first.label
@@ -127,7 +127,7 @@ def test_a_browser_window_is_recognised_by_its_driver():
     assert not command.in_browser({})
 
 
-async def test_a_place_that_cannot_be_looked_at_does_not_keep_the_dashboard_from_starting(monkeypatch, tmp_path):
+async def test_an_unreadable_location_does_not_keep_the_dashboard_from_starting(monkeypatch, tmp_path):
     monkeypatch.setenv("DFS_HOME", str(tmp_path))
     (cluster,) = command.others_of(command.options_of([]), {"nas": "/srv/dfs"})
     monkeypatch.setattr(Path, "is_dir", mock.Mock(side_effect=PermissionError(13, "Permission denied")))

@@ -1,4 +1,4 @@
-"""One table of keys: bindings, hints, help and docs agree because they come from it."""
+"""The keymap, from which the bindings, the footer hints, the help and the docs derive."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A user id without an entry, and no HOME, as in a container: the dashboard works, and paths are given whole."""
+"""Without a passwd entry or HOME, as in a container, the dashboard works but needs full paths."""
 
 import pwd
 from pathlib import Path
@@ -22,18 +22,18 @@ def _no_home(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(pwd, name, mock.Mock(side_effect=KeyError))
 
 
-async def test_without_a_home_folder_the_current_folder_is_offered(drive):
+async def test_without_a_home_directory_the_current_directory_is_offered(drive):
     drive.app.preferences.load()
     assert drive.app.preferences.file is None
     await drive.press("4", "r")
     assert str(Path.cwd())[:20] in drive.text
 
 
-async def test_without_a_home_folder_a_tilde_is_refused(tmp_path, monkeypatch):
+async def test_without_a_home_directory_a_tilde_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert downloads() == f"{tmp_path}/"
     assert state_file.place() is None
-    with pytest.raises(SourceError, match="give the whole path"):
+    with pytest.raises(SourceError, match="give the full path"):
         await local_fs.target_for("~/x/", "a", IfExists.NUMBER)
     with pytest.raises(ConfigError, match="set DFS_HOME"):
         clusters_of(options_of([]))

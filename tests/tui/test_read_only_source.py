@@ -1,4 +1,4 @@
-"""With --read-only no line of the screen names a key that does nothing there, whatever the view and its state."""
+"""With --read-only, no view in any state suggests a shortcut that is disabled."""
 
 import re
 from functools import cache

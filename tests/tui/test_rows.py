@@ -1,4 +1,4 @@
-"""Every state looks as it did when somebody looked at it last."""
+"""Snapshot tests: every state of a table row matches its stored, reviewed text."""
 
 import pytest
 

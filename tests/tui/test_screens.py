@@ -1,4 +1,4 @@
-"""Every screen at each size is what it was when somebody looked at it last."""
+"""Snapshot tests: every screen, at each size, matches its stored, reviewed text."""
 
 import pytest
 from rich.cells import cell_len

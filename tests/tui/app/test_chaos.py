@@ -1,4 +1,4 @@
-"""Trouble on purpose."""
+"""The `:chaos` command, which kills and freezes nodes and cuts connections on purpose."""
 
 import pytest
 
@@ -103,7 +103,7 @@ async def test_chaos_spares_nodes_that_are_still_needed():
 
 async def test_where_chaos_is_disabled_the_reason_is_shown():
     async with dashboard(nodes=2) as drive:
-        for arguments, said in ((("5s",), "for how long?"), (("30s", "x"), "seed is a number"), ((), "3 local nodes")):
+        for arguments, said in ((("5s",), "duration must"), (("30s", "x"), "seed must be"), ((), "3 running local")):
             drive.app.chaos.obey(arguments)
             assert said in drive.message or said in drive.text, arguments
             await drive.look()

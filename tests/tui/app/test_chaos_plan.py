@@ -1,4 +1,4 @@
-"""What trouble is made, and when."""
+"""Chaos plans: which failures are injected, and when."""
 
 import pytest
 from hypothesis import given
@@ -30,7 +30,7 @@ def test_chaos_stops_only_a_minority_and_starts_all_again(count, seconds, seed):
             assert step.at_s + step.for_s <= seconds + 0.1, "it goes on before the plan is over"
         elif step.action == "mend":
             assert cut == (step.node, step.other)
-            assert step.at_s < mended_at_s, "the ban outlasts the plan's mending, and not by much"
+            assert step.at_s < mended_at_s, "the ban expires shortly after the plan lifts it"
             cut = ()
         else:
             down.remove(step.node)

@@ -1,4 +1,4 @@
-"""Going to another cluster, reconnecting, and leaving."""
+"""Switching clusters, reconnecting and quitting."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -30,12 +30,12 @@ async def test_w_switches_to_the_other_cluster(drive):
     await drive.sees("3 keys")
 
 
-async def test_the_dashboard_leaves_when_the_transfers_are_done(tmp_path, drive):
+async def test_the_dashboard_quits_when_the_transfers_are_done(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.press("q")
     assert "f Finish, then quit" in drive.text
     await drive.press("f")
-    assert "Leaving when the transfers are done" in drive.message
+    assert "Quitting when the transfers are done" in drive.message
     await left(drive)
     assert "big.raw" in drive.cluster.keys
 
@@ -52,7 +52,7 @@ async def begin(drive, folder, *, held=False):
     await drive.until(lambda: bool(drive.cluster.transfers))
 
 
-async def test_a_change_of_keys_is_not_cut_off_without_a_word(monkeypatch):
+async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
     go_on = asyncio.Event()
 
     async def slow(client, keys):
@@ -68,7 +68,7 @@ async def test_a_change_of_keys_is_not_cut_off_without_a_word(monkeypatch):
         assert "still runs; z undoes it afterwards. Wait for it" in drive.message
         assert "nodes 5/5" in drive.text
         await drive.press("q")
-        assert "A change of keys still runs." in drive.text
+        assert "Keys are still being changed." in drive.text
         await drive.press("escape")
         go_on.set()
         await drive.until(lambda: not drive.app.bridge.steps.changing)
@@ -155,7 +155,7 @@ async def test_read_only_mode_disables_all_changes(tmp_path, drive):
 
 @asynccontextmanager
 async def looking(place):
-    """A dashboard of whoever is behind this socket."""
+    """Run a dashboard that is attached to this control socket."""
     clock = HandClock()
     source = attached(clock, control=str(place))
     async with dashboard(source=source, clock=clock) as drive:
@@ -299,14 +299,14 @@ async def test_escape_cancels_quitting_and_ctrl_c_asks_even_in_a_field():
 
 
 @pytest.mark.parametrize("held", [False, True], ids=["picture moves", "picture is held"])
-async def test_a_running_transfer_is_not_cut_off_without_a_word(held, tmp_path, drive):
+async def test_a_running_transfer_is_not_cancelled_without_a_warning(held, tmp_path, drive):
     drive.offer()
     await begin(drive, tmp_path, held=held)
     await drive.press("w", "enter")
     assert "Transfers to this cluster are still running" in drive.message
     assert "nodes 5/5" in drive.text
     await drive.press("q")
-    assert "1 transfer will be cancelled. A store that is repeated sends only" in drive.text
+    assert "1 transfer will be cancelled. Repeating an upload sends only" in drive.text
     await drive.press("escape")
     drive.app.clusters.known = {"demo": lambda: drive.app.bridge.source}
     await drive.press("q")

@@ -1,4 +1,4 @@
-"""What can be typed behind the colon."""
+"""Parsing and completion of the dashboard's command line."""
 
 import shlex
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The command line and the palette; doing something again."""
+"""The command line, the palette, and repeating an action."""
 
 import json
 
@@ -40,7 +40,7 @@ async def test_an_invalid_command_is_reported_and_can_be_corrected(drive):
     await drive.command("sort size")
     assert drive.app.bridge.keys.order.column == "size"
     await drive.command("sort weight")
-    await drive.sees("Keys are sorted by")
+    await drive.sees("Keys can be sorted by")
     await drive.command("cluster moon")
     await drive.sees("There is no cluster moon")
 

@@ -1,4 +1,4 @@
-"""The user's settings file: what it changes, and that a mistake in it costs nothing but itself."""
+"""The user's settings file: its effects, and that an error in one setting leaves the others intact."""
 
 import re
 import shlex
@@ -31,30 +31,30 @@ def test_the_printed_settings_are_the_defaults():
         ("mouse = true\nview = nodes", 2, "Invalid value"),
         ("mouse = 1", 1, "true or false"),
         ("\n# x\nview = 'nods'", 3, "no view 'nods'"),
-        ("pictures = 'png'", 1, "no kind of pictures 'png'"),
+        ("pictures = 'png'", 1, "no image protocol 'png'"),
         ("colour = 'red'", 1, "no setting 'colour'"),
         ("[keys]\nstore = 's'\nretreive = 'r'", 3, "did you mean 'retrieve'"),
         ("[keys]\n\nstore = 'ctl+x'", 3, "no key 'ctl+x'"),
-        ("[keys]\nstore = 'u'\nretrieve = 'u'", 3, "u is the key of Store already"),
+        ("[keys]\nstore = 'u'\nretrieve = 'u'", 3, "u is already bound to Store"),
         ("[columns]\nnodes = [\n 'node',\n 'colour']\nkeys = ['key']", 2, "no column 'colour'"),
-        ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'", 4, "what to run"),
+        ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'", 4, "needs both 'name' and 'run'"),
         ("[[commands]]\nname='a'\nrun='b'\n[[commands]]\nname = 'c'\nrun = 'd \"e'", 6, "no closing quotation"),
-        ("[[commands]]\nname = 'c'\nrun = \"sh -c 'cat \\\"{key}\\\"'\"", 3, "{key} is quoted by itself"),
+        ("[[commands]]\nname = 'c'\nrun = \"sh -c 'cat \\\"{key}\\\"'\"", 3, "{key} is quoted for you"),
         ("keys = 3", 1, "keys must be a table"),
         ("clusters = 5", 1, "clusters must be a table"),
-        ("[clusters]\nnas = ' '", 2, "where is nas"),
+        ("[clusters]\nnas = ' '", 2, "nas needs HOST:PORT"),
         ("commands = ['ls']", 1, "begins with [[commands]]"),
-        ("[[commands]]\nname = 'a'\nrun = ' '", 1, "what to run"),
+        ("[[commands]]\nname = 'a'\nrun = ' '", 1, "needs both 'name' and 'run'"),
         ("mouse = true\nview = 'x", 2, "all settings have their defaults"),
     ],
 )
-def test_a_mistake_is_named_with_its_line_and_costs_only_itself(text, line, said):
+def test_an_error_is_reported_with_its_line_and_other_settings_still_apply(text, line, said):
     (mistake,) = understood(text).mistakes
     assert mistake.startswith(f"line {line}: ")
     assert said in mistake
 
 
-def test_a_key_that_is_given_away_is_taken_from_its_usual_action():
+def test_a_rebound_key_is_removed_from_its_default_action():
     table = understood('[keys]\nstore = "r ctrl+y"\nkill = ""').table
     assert [table.action_for(key, "logs").id for key in ("r", "ctrl+y")] == ["store", "store"]
     assert table.by_id["retrieve"].keys == table.by_id["kill"].keys == ()
@@ -144,7 +144,7 @@ async def test_settings_change_the_view_the_columns_and_the_keys(tmp_path):
         assert "echo {answer} {key}" in drive.text
 
 
-async def test_an_own_command_asks_and_runs_with_the_selected_key(tmp_path):
+async def test_a_user_command_asks_and_runs_with_the_selected_key(tmp_path):
     async with dashboard(size=(200, 40)) as drive:
         await _with(drive, tmp_path / "dashboard.toml")
         key = drive.app.pane.main_table().cursor_id
@@ -166,7 +166,7 @@ async def test_an_own_command_asks_and_runs_with_the_selected_key(tmp_path):
         assert "Missing is off with --read-only" in drive.message
 
 
-async def test_an_own_command_finds_dfs_core_wherever_the_dashboard_was_installed(tmp_path, monkeypatch):
+async def test_a_user_command_finds_dfs_core_wherever_the_dashboard_was_installed(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", "/usr/bin:/bin")
     command = '[[commands]]\nname = "V"\nkey = "&"\nrun = "dfs-core --version"'
     async with dashboard() as drive:
@@ -175,7 +175,7 @@ async def test_an_own_command_finds_dfs_core_wherever_the_dashboard_was_installe
         await drive.sees("V: dfs-core")
 
 
-async def test_the_output_of_an_own_command_is_shown_although_keys_were_pressed_meanwhile(tmp_path, drive):
+async def test_the_output_of_a_user_command_is_shown_even_if_keys_were_pressed_while_it_ran(tmp_path, drive):
     ends = tmp_path / "ends"
     run = f"sh -c 'until [ -e {ends} ]; do sleep 0.02; done; echo first; echo last'"
     await _with(drive, tmp_path / "dashboard.toml", f'[[commands]]\nname = "Slow"\nkey = "&"\nrun = "{run}"')

@@ -1,4 +1,4 @@
-"""The app: when it draws, what it does with keys and failures, and how little it paints."""
+"""The app: when it redraws, how it handles key presses and failures, and that it repaints only what changed."""
 
 import asyncio
 from unittest import mock
@@ -60,9 +60,9 @@ async def test_an_action_of_another_view_names_that_view(drive):
     assert "Kill works in Cluster and Nodes." in drive.message
     await drive.press("ctrl+p")
     await drive.type("halve repair limit")
-    await drive.sees("in Cluster while a node is away: halve the repair limit")
+    await drive.sees("in Cluster while a node is offline: halve the repair limit")
     await drive.press("enter")
-    assert "Slower works in Cluster while a node is away." in drive.message
+    assert "Slower works in Cluster while a node is offline." in drive.message
     await drive.press("r")
     assert "Choose a key" in drive.message
     assert drive.app.view_name == "keys"
@@ -75,9 +75,9 @@ async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
     await drive.sees("A file or a folder")
 
 
-async def test_a_letter_without_a_meaning_says_so_and_others_do_not(drive):
+async def test_only_an_unbound_letter_shows_a_hint(drive):
     await drive.press("Q")
-    assert "Q does nothing here; ? lists all keys." in drive.message
+    assert "Q does nothing here; ? lists all shortcuts." in drive.message
     drive.clock.time += 60.0
     await drive.press("j", "G", "f", "f", "slash", "d", "u", "enter", "escape")
     assert "does nothing" not in drive.message
@@ -90,7 +90,7 @@ async def test_a_click_on_a_tab_or_a_hint_equals_its_key(drive):
     assert "enter runs it" in drive.text
 
 
-async def test_the_first_report_and_a_killed_node_are_shown_at_once():
+async def test_the_first_report_and_a_killed_node_are_shown_immediately():
     clock = HandClock()
     cluster = GeneratedCluster(seed=7, keys_wanted=5, busy=False)
     app = DfsApp(Bridge(GeneratedSource(cluster, clock), clock), UNICODE)
@@ -104,7 +104,7 @@ async def test_the_first_report_and_a_killed_node_are_shown_at_once():
                 await pilot.pause()
 
 
-async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_at_once():
+async def test_after_a_quiet_time_the_clock_advances_and_a_change_is_shown_immediately():
     clock = HandClock()
     app = DfsApp(Bridge(GeneratedSource(GeneratedCluster(seed=7, keys_wanted=5, busy=False), clock), clock), UNICODE)
     with mock.patch.multiple(app_module, PUMP_S=0.005):
@@ -177,7 +177,7 @@ async def test_only_the_focused_table_is_drawn_with_the_focus():
 
 
 def marked(drive: Drive) -> list[VirtualTable]:
-    """The tables on screen whose frame is not that of most."""
+    """Return the tables on screen whose border differs from the most common one."""
     drive.app.main_screen.lay_out()
     tables = [table for table in drive.app.pane.query(VirtualTable) if table.size]
     accent = drive.app.theme_variables["accent"].casefold()

@@ -1,4 +1,4 @@
-"""Between the sources and the screen."""
+"""The bridge between a source and the screen."""
 
 import asyncio
 from unittest import mock
@@ -64,7 +64,7 @@ def transfer(bridge):
     return found
 
 
-def test_only_messages_of_the_dashboard_are_news(bridge):
+def test_only_messages_of_the_dashboard_reach_the_message_line(bridge):
     bridge.receive(events.Noted(Level.INFO, "of a node", "n1"))
     bridge.note(Level.WARNING, "of the dashboard")
     bridge.pump()
@@ -113,14 +113,14 @@ async def test_a_failed_file_is_named_and_the_others_are_stored(bridge, source):
     assert len(notes(bridge)) == before + FAILURES_NOTED_MAX + 1, "many failures are summarised"
 
 
-async def test_an_error_that_concerns_every_file_ends_the_store(bridge, source):
+async def test_an_error_that_concerns_every_file_ends_the_upload(bridge, source):
     source.ask = mock.AsyncMock(side_effect=SourceError("no majority"))
     assert not await bridge.own.store(request(200))
     assert notes(bridge) == ["d/: 200 of 200 files were not stored: no majority"]
     assert transfer(bridge).text == "200 of 200 files were not stored: no majority"
 
 
-async def test_a_cancelled_store_reports_the_stored_files(bridge, source):
+async def test_a_cancelled_upload_reports_the_stored_files(bridge, source):
     source.goes_on.clear()
     task = asyncio.create_task(bridge.own.store(request(3)))
     await asyncio.sleep(0.01)

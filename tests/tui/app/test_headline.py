@@ -1,4 +1,4 @@
-"""The state of the cluster in words."""
+"""The cluster's status as text: headline, Health panel and message line."""
 
 import pytest
 from rich.cells import cell_len
@@ -47,7 +47,7 @@ def test_copies_are_shown_as_a_histogram():
     assert "unknown   -              1" in lines
 
 
-def test_a_long_reason_shows_that_it_goes_on():
+def test_a_long_reason_ends_with_an_ellipsis():
     reason = "no majority can be reached: start n2. Until then nothing can be stored, but files can be read"
     view = reduce(healthy(), events.NodeReported("n1", report("n1", health="AT RISK", reasons=(reason,))), 1.0)
     lines = said(status_lines(picture_of(view), 30))
@@ -62,7 +62,7 @@ def test_the_throughput_graph_uses_the_samples():
 
 
 def test_before_the_first_report_no_health_is_shown():
-    assert said(status_lines(picture_of(ClusterView()), 44)) == "Figures are shown as soon as a node answers."
+    assert said(status_lines(picture_of(ClusterView()), 44)) == "Details are shown as soon as a node answers."
 
 
 @pytest.mark.parametrize(("runs_nodes", "words"), [(True, "Starting three nodes"), (False, "Connecting")])
@@ -71,14 +71,14 @@ def test_an_empty_node_list_explains_itself(runs_nodes, words):
     assert words in said(nodes_empty(picture_of(view)))
 
 
-def test_a_comparison_that_is_none_is_explained():
+def test_an_invalid_comparison_is_explained():
     keys = index_of(entry("a", 3))
     keys.show(filters.parse("a size>big"), WALL_S)
     found = said(keys_empty(picture_of(healthy(), keys)))
     assert "size>big was looked for in names.\nComparisons are written size>1g" in found
 
 
-def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_told():
+def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_shown():
     keys = index_of(entry_of("a", 1, 10, WALL_S, -1))
 
     def told(*found):
@@ -90,7 +90,7 @@ def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_told():
     assert "2 chunks have fewer than 3 copies." in told(0, 1, 1, 7)
 
 
-def test_without_news_the_line_offers_to_store_only_if_that_works():
+def test_without_messages_the_line_offers_to_store_only_if_that_works():
     assert "press s" not in idle_text(Connection.LIVE, storing=False, read_only=False)
 
 
@@ -102,7 +102,7 @@ def test_without_news_the_line_offers_to_store_only_if_that_works():
         (VaultCover(text="no, there is no vault: if all 3 are lost"), "No vault: a fire could take all copies."),
     ],
 )
-def test_what_a_fire_would_leave_is_said_as_a_sentence(vaults, words):
+def test_the_vault_status_is_shown_as_a_sentence(vaults, words):
     view = reduce(healthy(), events.NodeReported("n1", replace(report("n1"), vaults=vaults)), 1.0)
     lines = status_lines(picture_of(view), 44)
     assert words in " ".join(text_of(line) for line in lines)
@@ -150,7 +150,7 @@ def test_a_lost_cluster_shows_the_age_of_its_data():
 STORED, LOST = Noted(Level.INFO, "stored"), Noted(Level.ERROR, "lost")
 
 
-def test_errors_and_requested_messages_are_shown_at_once_and_for_a_while():
+def test_errors_and_requested_messages_are_shown_immediately_and_for_a_while():
     notices = Notices()
     assert notices.take([STORED], 0.0)
     assert notices.take([LOST], 0.1)
@@ -187,11 +187,11 @@ def test_messages_that_come_too_fast_are_skipped_instead_of_delayed():
 
 def test_starting_and_stopped_nodes_do_not_count_as_silent():
     view = reduce(healthy(), events.LocalNodesListed((local("n1"), local("n2", ProcessState.STARTING))), 0.0)
-    assert picture_of(view).note == "1 of 3 nodes still to come"
+    assert picture_of(view).note == "1 of 3 nodes still starting"
     listed = (local("n1"), local("n2"), local("n3", ProcessState.STOPPED))
     stopped = reduce(healthy(), events.LocalNodesListed(listed), 0.0)
     assert picture_of(stopped).note == ""
 
 
-def test_the_first_steps_fit_a_narrow_screen():
+def test_the_guide_steps_fit_a_narrow_screen():
     assert all(len(f" First minute 1/6  {step}") <= 80 for step in STEPS)

@@ -1,4 +1,4 @@
-"""Lists are filtered, sorted, marked and copied from; so is the log."""
+"""Filtering, sorting, marking and copying in tables and in the log."""
 
 from dfs_core.client import KeyDetail
 from dfs_tui.app.headline import NOTICE_S
@@ -223,7 +223,7 @@ async def test_marks_hidden_by_a_filter_still_count_and_are_mentioned(drive):
 
 async def test_marks_are_for_nodes_that_exist_and_not_for_a_command_that_names_others(drive):
     await drive.press("tab", "space")
-    assert "Marks are for nodes here" in drive.message
+    assert "Only nodes can be marked here" in drive.message
     assert not drive.app.bridge.row_marks["nodes"]
     await drive.press("2", "G", "space", "g", "space")
     assert "2 marked" in drive.text

@@ -1,4 +1,4 @@
-"""What is remembered, the themes, and the first steps."""
+"""The saved state, the themes and the first-minute guide."""
 
 import asyncio
 import json
@@ -87,7 +87,7 @@ async def test_damaged_or_unknown_settings_give_the_defaults(tmp_path, text, sai
         assert (drive.app.view_name, drive.app.theme) == ("cluster", "dfs-dark")
 
 
-async def test_an_unwritable_folder_is_reported_once(tmp_path):
+async def test_an_unwritable_directory_is_reported_once(tmp_path):
     (tmp_path / "file").touch()
     async with dashboard(state=tmp_path / "file" / "below" / "state.json") as drive:
         await drive.press("4")
@@ -139,7 +139,7 @@ def test_each_state_has_its_own_colour_which_is_readable_on_both_backgrounds(the
             assert contrast(getattr(theme, name), str(ground)) >= READABLE, (name, ground)
 
 
-async def test_practice_pictures_that_cannot_be_written_end_nothing(tmp_path, monkeypatch):
+async def test_the_dashboard_survives_sample_pictures_that_cannot_be_written(tmp_path, monkeypatch):
     monkeypatch.setattr(sample_files, "make_pictures", mock.Mock(side_effect=OSError(28, "No space left on device")))
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
         await drive.sees("First minute 1/6")
@@ -147,7 +147,7 @@ async def test_practice_pictures_that_cannot_be_written_end_nothing(tmp_path, mo
         await drive.sees("No practice pictures: No space left on device")
 
 
-async def test_practice_pictures_are_no_changes_of_the_user(tmp_path, monkeypatch):
+async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkeypatch):
     monkeypatch.setattr(sample_files, "PICTURES", 2)
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
         await drive.press("s", "enter")
@@ -179,7 +179,7 @@ async def test_the_first_minute_leads_new_users_through_a_lost_node(tmp_path):
         await drive.press("a")
         await drive.sees("Add it")
         await drive.press("enter")
-        await drive.sees("First minute 4/6  Watch it heal")
+        await drive.sees("First minute 4/6  Watch the repair")
         await drive.sees("First minute 5/6  Press S")
         assert "0 unreadable at any time" in drive.app.bridge.timeline.incidents[-1].outcome
         await drive.press("S")

@@ -1,4 +1,4 @@
-"""What the dashboard did can be done again from its list of actions."""
+"""Repeating an action from the Activity view."""
 
 from pathlib import Path
 
@@ -79,7 +79,7 @@ def storing(paths, folder="", *, origin="", excluded=None):
     return store_again(StoreRequested(made, origin, folder, excluded or Excluded()))
 
 
-def test_a_store_is_repeated_with_its_folder_and_what_is_left_out(monkeypatch):
+def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):
     monkeypatch.setenv("HOME", "/home/ann")
     assert storing(["/home/ann/b.raw"], origin="/home/ann/b.raw") == ":store '~/b.raw'"
     assert storing(["/a/b.raw"], "photos/2 4/", origin="/a/b.raw") == ":store /a/b.raw as 'photos/2 4/'"
@@ -98,7 +98,7 @@ def test_a_store_is_repeated_with_its_folder_and_what_is_left_out(monkeypatch):
         (RetrieveRequested("d/", 1, "/tmp/"), ":retrieve d/"),
     ],
 )
-def test_a_retrieve_is_repeated_but_asks_before_it_replaces(request_, line):
+def test_a_download_is_repeated_but_asks_before_it_replaces(request_, line):
     assert retrieve_again(request_) == line
     understood(line)
 

@@ -1,4 +1,4 @@
-"""What is remembered survives being written, and a damaged document costs nothing but itself."""
+"""The saved state round-trips through JSON, and damaged values fall back to their defaults."""
 
 import json
 
@@ -37,7 +37,7 @@ def test_an_invalid_field_has_its_default_and_the_others_are_kept(fields):
 
 def test_an_invalid_field_is_named():
     document = json.dumps({"dfs_dashboard": 1, "sort": "weather", "theme": "nord"})
-    assert understood(document) == (SavedSettings(theme="nord"), "not understood: sort")
+    assert understood(document) == (SavedSettings(theme="nord"), "invalid values: sort")
 
 
 def test_a_limited_number_of_the_newest_commands_is_saved():

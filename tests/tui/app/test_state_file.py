@@ -1,4 +1,4 @@
-"""The file that remembers, the clock, and the contract of a source."""
+"""Locating, reading and writing the state file."""
 
 from pathlib import Path
 from unittest import mock
@@ -32,7 +32,7 @@ def test_a_missing_state_file_is_none_and_a_written_one_round_trips(tmp_path):
 def test_an_oversized_state_file_is_ignored(tmp_path):
     path = tmp_path / "f"
     path.write_bytes(b"x" * (state_file.BYTES_MAX + 1))
-    with pytest.raises(ValueError, match="too long"):
+    with pytest.raises(ValueError, match="too large"):
         state_file.read(path)
 
 

@@ -1,4 +1,4 @@
-"""What a pane draws from, and the counts that rose or fell."""
+"""The view model, and the trends of its counters."""
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import ClusterView, reduce
@@ -17,7 +17,7 @@ def test_only_chunks_of_reachable_nodes_are_counted():
     assert node_counts(lost) == {}
 
 
-def test_surplus_copies_count_as_the_wanted_number():
+def test_surplus_copies_count_as_the_target_number():
     told = replace(report("n1"), copies_found=(1, 0, 5, 90, 4))
     view = reduce(healthy(), events.NodeReported("n1", told), 1.0)
     assert copy_counts(view) == {("copies", 0): 1, ("copies", 1): 0, ("copies", 2): 5, ("copies", 3): 94}

@@ -1,4 +1,4 @@
-"""Going from view to view."""
+"""Switching between views."""
 
 from dfs_tui.app import event_bridge
 from dfs_tui.cluster.events import Noted, TransferAdvanced, TransferQueued
@@ -26,7 +26,7 @@ async def test_keys_go_back_and_forward_from_pane_to_pane_and_to_a_shell(drive):
     await drive.press("left")
     assert drive.app.focused is first
     await drive.press("ctrl+r")
-    assert "Asking for everything again" in drive.message
+    assert "Reloading all data" in drive.message
     suspended: list[bool] = []
     drive.app.action_suspend_process = lambda: suspended.append(True)
     await drive.press("ctrl+z")

@@ -1,4 +1,4 @@
-"""What a source remembers of a test's files is kept with them."""
+"""Fixtures that keep a source's state about local files in the test's temporary directory."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Which cluster the arguments name, and attaching to another."""
+"""Creating a source for a location, and checking that the location is reachable."""
 
 import subprocess
 import sys
@@ -16,7 +16,7 @@ from tests.tui.worlds import HandClock, store
 @pytest.mark.parametrize(
     "statement", ["from dfs_tui.app.dashboard import DfsApp", "from dfs_tui.cluster import connect"]
 )
-def test_the_dashboard_is_on_screen_before_dialogs_and_what_connects_to_nodes_are_imported(statement):
+def test_the_dashboard_is_on_screen_before_dialogs_and_the_client_are_imported(statement):
     heavy = ("dfs_core.client.client", "dfs_core.transport", "dfs_core.crypto", "cryptography")
     heavy += ("dfs_tui.transfers.store_dialog", "dfs_tui.app.help")
     code = f"{statement}; import sys; print([name for name in sys.modules if name.startswith({heavy})])"
@@ -32,7 +32,7 @@ async def test_a_deferred_source_refuses_requests_before_it_is_watched():
         await store(source, ToStore("/x", "a", 1))
 
 
-async def test_a_folder_a_socket_and_a_recording_can_be_reached(tmp_path, world):
+async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path, world):
     (tmp_path / "control.sock").symlink_to(world.control)
     for place in (str(tmp_path), str(tmp_path / "control.sock"), "demo"):
         await reach(place)
@@ -50,7 +50,7 @@ async def test_a_folder_a_socket_and_a_recording_can_be_reached(tmp_path, world)
         ("localhost:1", "make one with 'dfs-core join'"),
     ],
 )
-async def test_a_place_without_a_running_node_is_refused_with_the_reason(place, said, tmp_path):
+async def test_a_location_without_a_running_node_is_refused_with_the_reason(place, said, tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(SourceError) as error:
         await reach(place.format(folder=tmp_path), str(tmp_path))

@@ -1,4 +1,4 @@
-"""Questions: what goes on behind them, for which cluster an answer counts, and what is typed when one opens late."""
+"""Dialogs: updates behind them, the cluster that an answer applies to, and keys typed when one opens late."""
 
 import asyncio
 import time
@@ -35,7 +35,7 @@ async def test_an_answer_changes_nothing_in_a_cluster_that_was_attached_meanwhil
     await drive.sees("Delete this key?")
     await drive.app.clusters.switch("second")
     await drive.press("d")
-    await drive.sees("Another cluster is on screen now, so nothing was done.")
+    await drive.sees("Nothing was done, because the dashboard has switched to another cluster.")
     assert len(copy.keys) == len(drive.cluster.keys) == 40
 
 
@@ -109,14 +109,14 @@ async def test_a_letter_that_was_on_its_way_does_not_answer_a_late_question(held
     await drive.until(lambda: drive.cluster.nodes["n1"].draining)
 
 
-async def test_a_command_for_a_cluster_that_is_gone_is_kept_for_the_next_time(tmp_path):
+async def test_a_command_for_a_cluster_that_was_left_is_kept_in_the_history(tmp_path):
     async with dashboard(state=tmp_path / "state.json") as drive:
         copy = drive.offer(seed=7, nodes=5, keys=40)
         await drive.press("colon")
         await drive.type("node kill n3")
         await drive.app.clusters.switch("second")
         await drive.press("enter")
-        await drive.sees("Another cluster is on screen now, so nothing was done.")
+        await drive.sees("Nothing was done, because the dashboard has switched to another cluster.")
         await drive.press("colon", "up")
         assert "node kill n3" in drive.text
         assert copy.nodes["n3"].state == "running"

@@ -14,7 +14,7 @@ from dfs_core.encoding.control_messages import ListKeys, SmallFile, StoreFile, S
 from dfs_core.limits import MIB
 from dfs_tui.cluster import events
 from dfs_tui.cluster.events import DrainsReported, NodeReported, Noted
-from dfs_tui.cluster.live_source import DRAIN_LOOK_S, DrainMonitor, LiveSource
+from dfs_tui.cluster.live_source import DRAIN_POLL_S, DrainMonitor, LiveSource
 from dfs_tui.cluster.node_link import BACKOFF_FIRST_S
 from dfs_tui.cluster.source import SourceError
 from dfs_tui.cluster.types import DrainReport
@@ -66,7 +66,7 @@ async def test_copies_are_counted_a_moment_after_a_change(world):
             await asyncio.sleep(0.01)
 
 
-async def test_folders_with_a_number_of_copies_of_their_own_are_told(world):
+async def test_folders_with_their_own_number_of_copies_are_reported(world):
     await world.client.set_copies(world.key("films"), 2)
     async with watched(world) as (_, heard, clock):
         while events.CopiesChosen({world.key("films"): 2}) not in heard:
@@ -92,7 +92,7 @@ async def test_a_file_is_stored_with_progress_and_retrieved_unchanged(tmp_path, 
         assert (tmp_path / "out").read_bytes() == data
 
 
-async def test_a_store_continues_after_a_lost_link(tmp_path, world):
+async def test_an_upload_continues_after_a_lost_link(tmp_path, world):
     files = []
     for name in "abc":
         (tmp_path / name).write_bytes(os.urandom(2 * MIB))
@@ -107,7 +107,7 @@ async def test_a_store_continues_after_a_lost_link(tmp_path, world):
             assert await world.client.retrieve(world.key(name)) == (tmp_path / name).read_bytes()
 
 
-async def test_errors_of_the_cluster_end_a_store_and_those_of_a_file_do_not(tmp_path, world):
+async def test_errors_of_the_cluster_end_an_upload_and_those_of_a_file_do_not(tmp_path, world):
     (tmp_path / "in").write_bytes(b"x")
     there, gone = (ToStore(str(tmp_path / name), world.key(name), 1) for name in ("in", "gone"))
     async with watched(world) as (source, _, _):
@@ -123,10 +123,10 @@ async def test_errors_of_the_cluster_end_a_store_and_those_of_a_file_do_not(tmp_
             await retrieve(source, "nothing", str(tmp_path / "out"), lambda _: None)
 
 
-async def test_without_any_node_every_request_fails_at_once(tmp_path, world):
+async def test_without_any_node_every_request_fails_immediately(tmp_path, world):
     source = source_of(HandClock(), tmp_path / "none")
     assert source.started_here == ()
-    with pytest.raises(SourceError, match="not started here"):
+    with pytest.raises(SourceError, match="does not manage the nodes"):
         await source.manage(lambda nodes: nodes.kill("n1"))
     async with hearing(source.watch) as heard:
         await heard.has(events.LinkLost)
@@ -164,12 +164,12 @@ async def test_a_refresh_lists_everything_again_and_reconnects_lost_nodes(world)
         world.link.drop("the node was stopped")
         await heard.has(events.LinkLost)
         opened = len(heard.of(events.LinkOpened))
-        source.refresh()  # the clock stands still: nobody would dial before it goes on
+        source.refresh()  # the clock stands still: without the refresh, no reconnect would be due
         await heard.has(events.LinkOpened, opened + 1)
 
 
 class Layout:
-    """What the next look finds."""
+    """A fake source of layouts for the next polls."""
 
     def __init__(self):
         self.looks = 0
@@ -198,18 +198,18 @@ async def watching():
 async def test_the_progress_of_draining_is_followed_and_its_end_reported_once():
     async with watching() as (watch, layout, heard, clock):
         watch.heard(NodeReported("n1", report("n1")))
-        assert not layout.looks, "nobody is draining"
+        assert not layout.looks, "no node is draining"
         layout.empty("draining")
         peers = tuple(replace(peer, member_state="draining") for peer in report("n1").peers[1:])
         watch.heard(NodeReported("n1", replace(report("n1"), peers=peers)))
         await heard.until(lambda: heard == [DrainsReported((DrainReport(N2, 9),))])
         for held in (4, 0, 0):
             layout.empty("draining", held)
-            await clock.advance(DRAIN_LOOK_S)
+            await clock.advance(DRAIN_POLL_S)
             told = DrainsReported((DrainReport(N2, held),))
             await heard.until(lambda told=told: heard.of(DrainsReported)[-1] == told)
         layout.empty("joined")
-        await clock.advance(DRAIN_LOOK_S)
+        await clock.advance(DRAIN_POLL_S)
         await heard.until(lambda: heard.of(DrainsReported)[-1] == DrainsReported(()))
         assert [event.text for event in heard.of(Noted)] == ["n2 is empty: safe to remove"]
         looks = layout.looks
@@ -224,5 +224,5 @@ async def test_the_progress_of_draining_is_requested_again_if_no_node_answers():
         watch.look()
         await heard.until(lambda: layout.looks == 1)
         layout.failure = None
-        await clock.advance(DRAIN_LOOK_S)
+        await clock.advance(DRAIN_POLL_S)
         await heard.has(DrainsReported)

@@ -1,4 +1,4 @@
-"""Files of this machine: listing, comparing, opening, and disks that do not answer."""
+"""Local files: listing, comparing, opening, and disks that hang."""
 
 import asyncio
 import os
@@ -75,14 +75,14 @@ async def test_a_target_is_in_the_typed_folder_or_the_typed_path(tmp_path):
     assert await target(str(tmp_path), "new", IfExists.REPLACE, folder=True) == str(tmp_path / "new")
 
 
-async def test_only_what_is_of_the_same_kind_is_replaced(tmp_path):
+async def test_only_an_entry_of_the_same_type_is_replaced(tmp_path):
     (tmp_path / "sub").mkdir()
     (tmp_path / "file").touch()
     os.mkfifo(tmp_path / "fifo")
     for name, folder, why in (
-        ("sub", False, "there is a folder"),
-        ("fifo", False, "no regular file"),
-        ("file", True, "there is a file"),
+        ("sub", False, "a directory is in the way"),
+        ("fifo", False, "a special file is in the way"),
+        ("file", True, "a file is in the way"),
         ("file/x/y", False, "a part of this path is a file"),
     ):
         with pytest.raises(SourceError, match=why):
@@ -139,7 +139,7 @@ async def test_empty_folders_and_unusual_modes_are_found(tmp_path):
 
 
 async def test_the_number_of_hanging_file_tasks_is_limited(monkeypatch):
-    monkeypatch.setattr(local_fs, "LOOKS_MAX", 20)  # threads of the tests before may still be ending
+    monkeypatch.setattr(local_fs, "THREADS_MAX", 20)  # threads of the tests before may still be ending
     goes_on, before, said = threading.Event(), threading.enumerate(), []
     for _ in range(21):
         with pytest.raises(SourceError) as raised:
@@ -178,7 +178,7 @@ def desktop(tmp_path, monkeypatch):
 
 
 def say(folder, script):
-    """What the opener does when it is called."""
+    """Set the script that the opener runs when it is called."""
     path = folder / open_with.program()
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)

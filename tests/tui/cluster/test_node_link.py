@@ -1,4 +1,4 @@
-"""The link to one node, and what its failures are called."""
+"""The connection to one node, and how its failures are reported."""
 
 from collections import Counter
 from contextlib import asynccontextmanager
@@ -128,7 +128,7 @@ async def test_an_abandoned_node_is_dialled_only_on_request(tmp_path, world):
         assert world.requests == []
         link.retry_now()
         await heard.has(events.NodeReported)
-        link.stop_retrying()  # somebody answers: it is not concerned
+        link.stop_retrying()  # has no effect on an open connection
         world.link.drop("the node was stopped")
         await heard.has(events.LinkLost, 3)
         await clock.advance(link_module.BACKOFF_FIRST_S)

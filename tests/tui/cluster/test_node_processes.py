@@ -1,4 +1,4 @@
-"""The local cluster as the dashboard tells of it; the cluster itself is a stand-in that does as it is told."""
+"""How the dashboard reports and controls local node processes, tested against a fake cluster."""
 
 import asyncio
 from pathlib import Path
@@ -107,7 +107,7 @@ async def test_the_states_of_processes_are_reported(supervisor):
 
 
 async def test_processes_are_listed_again_when_one_has_changed(cluster, monkeypatch):
-    monkeypatch.setattr(live_source, "LOOK_S", 0.01)
+    monkeypatch.setattr(live_source, "POLL_S", 0.01)
     source = LiveSource(HandClock(), "local", cluster=cluster, start=False)
     async with hearing(source.watch) as heard:
         await heard.has(LocalNodesListed)
@@ -171,7 +171,7 @@ async def looked(supervisor):
 
 
 def looks_during(cluster, supervisor, error=None):
-    """What is seen in the middle of every action from now on, which then fails with `error`."""
+    """Record the listed nodes in the middle of each later action, which then fails with `error` if given."""
     seen = []
 
     async def look():
@@ -183,7 +183,7 @@ def looks_during(cluster, supervisor, error=None):
     return seen
 
 
-async def test_nodes_added_at_once_are_reported_with_names_of_their_own(supervisor, cluster):
+async def test_nodes_added_concurrently_are_reported_with_distinct_names(supervisor, cluster):
     assert await asyncio.gather(supervisor.add(NewNode()), supervisor.add(NewNode())) == ["n3", "n4"]
     seen = looks_during(cluster, supervisor)
     assert await supervisor.add(NewNode()) == "n5"

@@ -1,4 +1,4 @@
-"""Recordings, and sources that only look."""
+"""Recordings and read-only sources."""
 
 import json
 from pathlib import Path
@@ -60,7 +60,7 @@ def test_a_recording_round_trips_with_its_times(tmp_path):
 
 @pytest.mark.parametrize(("version", "chunks", "access"), [("0.2.0", 726, "DEMO1"), ("0.7.0", 595, "")])
 async def test_a_recording_of_an_older_version_shows_the_same_cluster(version, chunks, access):
-    """Each released version has recorded it of its generated cluster: a store, and the end of a node."""
+    """Each released version recorded the same session on its generated cluster: an upload, and a node that stops."""
     clock = HandClock()
     source = ReplaySource(Path(__file__).with_name(f"recorded-by-{version}.jsonl"), clock, speed=100.0)
     async with dashboard(source=source, clock=clock) as drive:
@@ -88,7 +88,7 @@ async def test_a_truncated_last_line_is_ignored_and_a_damaged_one_or_a_missing_f
     lines = text.splitlines()
     for damage in ("{}", "no json", json.dumps({"at": 1, "wall": 1, "kind": "NodeReported", "event": {"link": 5}})):
         path.write_text("\n".join([*lines[:2], damage, *lines[2:], ""]), encoding="utf-8")
-        with pytest.raises(SourceError, match="line 3 is not understood"):
+        with pytest.raises(SourceError, match="line 3 is invalid"):
             list(read(path))
     path.write_text("something else\n", encoding="utf-8")
     with pytest.raises(SourceError, match="not a recording of a dashboard"):
@@ -157,7 +157,7 @@ async def test_a_read_only_source_stores_nothing_and_shows_no_secret(world, tmp_
         await source.ask(sheet_of)
 
 
-async def test_a_read_only_source_lets_nobody_ask_a_node_for_a_change_and_stops_none():
+async def test_a_read_only_source_refuses_changing_requests_and_stops_no_node():
     source, cluster = looking()
     changes = {name for name in vars(GeneratedClient) if name[0] != "_"} - set(QUESTIONS)
     assert {"remove", "compose", "set_worker"} <= changes

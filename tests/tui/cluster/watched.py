@@ -1,4 +1,4 @@
-"""What a source says."""
+"""Helpers that collect the events of a source."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -30,7 +30,7 @@ class Heard(list[SourceEvent]):
 
 @asynccontextmanager
 async def hearing(watch):
-    """What is said until the end of the block."""
+    """Collect the emitted events until the block exits."""
     heard = Heard()
     task = asyncio.create_task(watch(heard.append))
     try:

@@ -1,4 +1,4 @@
-"""The real program in a real terminal that is ended from outside: the terminal is as it was, whatever the moment."""
+"""The real program in a real terminal, ended from outside: the terminal is always restored."""
 
 import shutil
 import signal

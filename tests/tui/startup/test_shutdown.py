@@ -1,4 +1,4 @@
-"""Ends that nobody asked for: in good order if it can be, at once if not."""
+"""Shutdown on a signal or a closed terminal: orderly if possible, forced otherwise."""
 
 import os
 import signal
@@ -37,7 +37,7 @@ def test_a_signal_ends_a_dashboard_that_hangs(patience_s, again_s):
     assert (done.returncode, done.stdout, done.stderr) == (143, "asked\nrestored\n", "n1 goes on\n")
 
 
-def test_the_final_message_is_written_at_once(monkeypatch):
+def test_the_final_message_is_written_in_one_call(monkeypatch):
     """Another thread may end the process between two."""
     written: list[str] = []
     monkeypatch.setattr(sys, "stderr", mock.Mock(write=written.append))
@@ -85,5 +85,5 @@ def test_nodes_that_keep_running_are_named_with_the_command_to_stop_them(tmp_pat
     lives = NodeRecord("n1", 1, pid=os.getpid(), mark=mark_of(os.getpid()) or "")
     state.save(root, ClusterRecord(made=2, nodes=(lives, NodeRecord("n2", 2))))
     line = still_running()
-    assert line.startswith("dfs-tui: n1 goes on running; this stops them: ")
+    assert line.startswith("dfs-tui: n1 is still running; stop with: ")
     assert line.endswith(f"dfs-core local down --root '{root}'")

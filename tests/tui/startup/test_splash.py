@@ -1,4 +1,4 @@
-"""The picture before the toolkit: where it stands, and that the terminal is given back as it was."""
+"""The splash screen: its layout, and that the terminal is restored afterwards."""
 
 import re
 import sys
@@ -6,13 +6,13 @@ import sys
 import pyte
 import pytest
 
-from dfs_tui.startup.splash import FirstPicture, first_picture
+from dfs_tui.startup.splash import SplashScreen, first_picture
 from dfs_tui.widgets.cells import ASCII, UNICODE
 from tests.support.terminal import Terminal
 
 
 @pytest.mark.parametrize("size", [(120, 36), (80, 24), (60, 16), (10, 4)])
-def test_the_first_picture_matches_the_layout_and_fits_the_terminal(size):
+def test_the_splash_screen_matches_the_layout_and_fits_the_terminal(size):
     screen = pyte.Screen(*size)
     pyte.Stream(screen).feed(first_picture(*size, "demo", UNICODE, colour=True))
     lines = screen.display
@@ -23,23 +23,23 @@ def test_the_first_picture_matches_the_layout_and_fits_the_terminal(size):
         assert "Opening …" in lines[size[1] // 2 - 1]
 
 
-def test_the_first_picture_respects_ascii_and_no_color():
+def test_the_splash_screen_respects_ascii_and_no_color():
     said = first_picture(80, 24, "local", ASCII, colour=False)
     assert said.isascii()
     assert not re.search(r"\x1b\[[0-9;]*m", said)
 
 
-def test_without_a_terminal_no_first_picture_is_drawn():
-    with FirstPicture("demo", UNICODE, {}) as opening:
+def test_without_a_terminal_no_splash_screen_is_drawn():
+    with SplashScreen("demo", UNICODE, {}) as opening:
         assert opening.driver() is None
 
 
 PROGRAM = """
 import sys, termios
-from dfs_tui.startup.splash import FirstPicture
+from dfs_tui.startup.splash import SplashScreen
 from dfs_tui.widgets.cells import UNICODE
 try:
-    with FirstPicture("demo", UNICODE, {}) as opening:
+    with SplashScreen("demo", UNICODE, {}) as opening:
         inside = termios.tcgetattr(sys.stdin)[3]
         print("echo" if inside & termios.ECHO else "quiet", opening.driver().__name__)
         raise KeyboardInterrupt
@@ -53,6 +53,6 @@ def test_the_terminal_is_restored_after_any_error():
     terminal = Terminal(["-c", PROGRAM], {}, program=sys.executable)
     assert terminal.leaves() == 0
     said = terminal.raw.decode()
-    assert "quiet Overtaking" in said
+    assert "quiet SplashDriver" in said
     assert said.rstrip().endswith("again")
     assert said.index("\x1b[?1049h") < said.index("Opening") < said.index("\x1b[?1049l")

@@ -1,4 +1,4 @@
-"""Keys from a terminal, here the other end of a pseudo-terminal."""
+"""Input from a terminal, played here by the other end of a pseudo-terminal."""
 
 import asyncio
 import io
@@ -91,7 +91,7 @@ def test_a_character_received_in_two_parts_is_joined(terminal):
 
 
 @pytest.mark.parametrize("cut", range(1, 14))
-def test_answers_of_the_terminal_are_no_keys(terminal, cut):
+def test_replies_of_the_terminal_are_not_taken_for_keys(terminal, cut):
     """Wherever they are cut in two, and whatever is typed meanwhile."""
     asked: SimpleQueue[str] = SimpleQueue()
     terminal.capabilities.write = asked.put
@@ -107,7 +107,7 @@ def test_answers_of_the_terminal_are_no_keys(terminal, cut):
     assert terminal.capabilities.known.protocol == "sixel"
 
 
-def test_all_who_wait_for_the_answer_draw_with_the_same_graphics():
+def test_concurrent_callers_get_the_same_graphics():
     """Each has its own numbers for the pictures in the terminal."""
     capabilities = Capabilities("auto", {})
     asked: SimpleQueue[str] = SimpleQueue()
@@ -128,7 +128,7 @@ def test_all_who_wait_for_the_answer_draw_with_the_same_graphics():
     assert asked.empty()
 
 
-def test_tmux_is_asked_once_whether_it_lets_pictures_through():
+def test_tmux_is_queried_only_once_about_image_passthrough():
     capabilities = Capabilities("auto", {"TMUX": "/tmp/tmux"})
     capabilities.write = lambda _: None
     threading.Thread(target=capabilities.graphics).start()
@@ -139,7 +139,7 @@ def test_tmux_is_asked_once_whether_it_lets_pictures_through():
     assert run.call_count == 1
 
 
-def test_an_escape_is_a_key_while_the_terminal_is_asked(terminal):
+def test_an_escape_is_a_key_while_the_terminal_is_queried(terminal):
     terminal.capabilities.write = lambda _: None
     threading.Thread(target=terminal.capabilities.graphics).start()
     terminal.type("\x1b")
@@ -176,7 +176,7 @@ def test_a_dashboard_without_a_terminal_ends():
     os.close(made.keyboard)
 
 
-def test_a_letter_that_is_no_utf8_does_not_end_the_input(terminal):
+def test_invalid_utf8_does_not_end_the_input(terminal):
     os.write(terminal.keyboard, "ü".encode("latin-1") + b"q")
     terminal.heard()
     assert terminal.key() == "q"

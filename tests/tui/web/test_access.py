@@ -1,4 +1,4 @@
-"""Who comes in, and who does not."""
+"""Access control of the web dashboard."""
 
 import pytest
 

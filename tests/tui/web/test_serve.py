@@ -1,4 +1,4 @@
-"""`dfs-tui --web`: what it asks for, what it prints, how it ends."""
+"""`dfs-tui --web`: its password prompt, its output and its shutdown."""
 
 import asyncio
 import signal

@@ -1,4 +1,4 @@
-"""The server for a browser: pages, headers, and the window behind it."""
+"""The web server: pages, headers, and the dashboard process behind each window."""
 
 import asyncio
 import contextlib
@@ -41,7 +41,7 @@ class Served:
             return answer.status
 
     async def socket_status(self, **headers):
-        """What a WebSocket handshake is answered with."""
+        """Return the HTTP status of a WebSocket handshake."""
         try:
             async with self.http.ws_connect(f"{self.home}ws/w", headers=headers):
                 return 101
@@ -179,7 +179,7 @@ async def test_a_window_shows_the_dashboard_and_ends_with_it():
         assert ws.closed
 
 
-async def test_a_dashboard_that_does_not_end_is_ended(monkeypatch):
+async def test_a_dashboard_that_does_not_exit_is_killed(monkeypatch):
     monkeypatch.setattr("dfs_tui.web.server.LEAVE_S", 0.05)
     async with serve(ListenAddress("127.0.0.1", 0), command=["sleep", "600"]) as served:
         await served.enter()
