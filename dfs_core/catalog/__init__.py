@@ -1,1 +1,1 @@
-"""The replicated log on disk, and what applying it yields, in SQLite."""
+"""The replicated log on disk, and the catalog that results from applying it. Both are SQLite databases."""

@@ -1,20 +1,21 @@
-"""Applies committed log entries to the catalog. Every full node gets the same rows from the same entries.
+"""The Raft state machine: apply committed log entries to the catalog, with the same result on every full node.
 
-An entry contains one Batch: the elapsed log time, then commands in order. A command whose id was applied or voided
-before returns its first outcome again. Otherwise it is executed, or refused with a reason and without any change, and
-its outcome is stored. A command that is proposed twice, by a client that retries or by two leaders, is thus applied
-once.
+An entry contains one Batch: the elapsed log time, followed by commands in order. A command whose id was already applied
+or voided returns its original outcome again. Otherwise it is either executed, or refused with a reason and without any
+change, and its outcome is stored. A command that is proposed twice, by a retrying client or by two leaders, is
+therefore applied only once.
 
-**Determinism.** The outcome depends only on the rows and on the entry's index and log time: no clock, no randomness, no
+**Determinism.** An outcome depends only on the rows and on the entry's index and log time: no clock, no randomness, no
 hash order, no floats, no locale, and nothing that differs between releases of Python or SQLite. docs/catalog.md lists
-the rules. How entries are grouped into transactions does not matter either.
+the rules. It must not depend on how entries are grouped into transactions either.
 
-**Crashes.** A run of entries is one transaction, which includes the log position (index, term) and the digest.
-`synchronous=NORMAL` is enough: the entries are in the log, so after a power cut this node applies the last ones again.
+**Crashes.** A *run* of consecutive entries is applied in one transaction, which also updates the log position (index,
+term) and the digest. `synchronous=NORMAL` is enough: the entries are durable in the log, so after a power cut the node
+applies the last ones again.
 
-**Failures.** An entry that cannot be decoded, a command that this release does not know, and every unexpected exception
-raise CatalogHalted, and nothing of the run is applied. Skipping the entry would make this node's catalog differ for
-ever. After StoreFull, the same run can be applied again.
+**Failures.** An entry that cannot be decoded, a command that this release does not know, and any unexpected exception
+raise CatalogHalted, and the whole run is rolled back. Skipping the entry would make this node's catalog diverge
+permanently. After StoreFull, the same run can be applied again.
 """
 
 from __future__ import annotations
@@ -88,12 +89,12 @@ __all__ = ["Applied", "Applier"]
 
 ELAPSED_MS_MAX = 60_000
 CONDEMNED_REASONS = ("condemned", "stale")
-COMPARED_EVERY = 1024  # entries
-SHORT_BYTES = 64 * 1024  # of entries that are applied within some milliseconds
+COMPARED_EVERY = 1024  # nodes compare their digests at multiples of this log index
+SHORT_BYTES = 64 * 1024  # entries up to this total size are applied within a few milliseconds
 DIGESTS_KEPT = 256
-CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much saves no time that can be measured
+CACHE_BYTES = 8 * MIB  # SQLite's page cache; eight times as much is not measurably faster
 
-_CARRY_OUT: dict[type[Any], Callable[[Step, Any], Outcome]] = {
+_HANDLERS: dict[type[Any], Callable[[Step, Any], Outcome]] = {
     Found: apply_cluster.found,
     Admit: apply_cluster.admit,
     SetMember: apply_cluster.set_member,
@@ -125,22 +126,24 @@ _CARRY_OUT: dict[type[Any], Callable[[Step, Any], Outcome]] = {
 
 
 class Applier:
-    """The only writer of a node's catalog. All methods block; call them from any thread, one at a time.
+    """Applies log entries to a node's catalog, and is its only writer.
 
-    `applied_index`, `applied_term`, `condemned_at` (index of the newest verdict), `horizon` (verdicts up to this index
-    are forgotten), `chooses_copies` (whether any folder has a number of copies of its own) and `digest` describe the
-    last committed run and may be read from any thread.
+    All methods do blocking I/O. They may be called from any thread, but only one at a time.
+
+    These attributes describe the last committed transaction and may be read from any thread: `applied_index`,
+    `applied_term`, `digest`, `condemned_at` (the log index of the newest deletion record), `horizon` (deletion records
+    up to this index have been dropped), and `chooses_copies` (whether any folder has its own number of copies).
     """
 
     def __init__(self, path: Path | str) -> None:
-        """Open the catalog at `path`, or create it. StoreError: it cannot be used."""
+        """Open or create the catalog at `path`. Raises StoreError if it is unusable."""
         self._path = Path(path)
-        self._applying, self._telling = threading.Lock(), threading.Lock()
+        self._applying, self._touched_lock = threading.Lock(), threading.Lock()
         self._touched: set[int] = set()
         self._digests: dict[int, bytes] = {}
         self._wal_pages = 0
         self._results: list[Applied] = []  # not returned yet
-        self.last_compared = (0, b"")  # the digest at the last regular index
+        self.last_compared = (0, b"")  # the newest (index, digest) at a multiple of COMPARED_EVERY
         self._connection = open_writable(
             self._path,
             marker=MARKER,
@@ -152,25 +155,25 @@ class Applier:
         )
         with translated(self._path):
             self._connection.execute(f"PRAGMA cache_size = -{CACHE_BYTES // 1024}")
-            self._connection.set_wal_hook(self._committed)  # instead of SQLite's own, which would checkpoint at once
+            self._connection.set_wal_hook(self._on_wal_commit)  # replaces SQLite's automatic checkpoints
             self._connection.execute(f"PRAGMA journal_size_limit = {CHECKPOINT_PAGES * PAGE_BYTES}")
-        self._begin_anew()
-        self.durable_index = self.applied_index  # opening has synced what was there
+        self._reload()
+        self.durable_index = self.applied_index  # opening the file has fsynced its content
 
-    def _begin_anew(self) -> None:
-        """Load the state from the file, after opening it and after a rollback."""
+    def _reload(self) -> None:
+        """Load the in-memory state from the database, after opening it and after a rollback."""
         with translated(self._path):
             self._connection.execute(FOLDER_INDEX)
             content_index.prepare(self._connection)
             self._rows = Rows(self._connection)
             self._references = References(self._rows)
             self._outcomes = Outcomes(self._rows)
-            self._newest = content_index.Newest(self._rows)
-        self._founded = False  # not looked for yet; a cluster that was founded stays so
-        self._tell()
+            self._unindexed = content_index.Newest(self._rows)
+        self._cluster_exists = False  # not checked yet; once true, it stays true
+        self._publish_state()
 
-    def _tell(self) -> None:
-        # Before `applied_index`: a reader that sees the new index must also see its verdicts.
+    def _publish_state(self) -> None:
+        # Set these before `applied_index`: a reader that sees the new index must also see its deletion records.
         self.condemned_at, self.horizon = self._rows.counter("condemned_at"), self._rows.counter("horizon")
         self.chooses_copies = self._rows.counter("folder_copies") + self._rows.counter("chunk_copies") > 0
         self.applied_index, self.applied_term = self._rows.applied_index, self._rows.applied_term
@@ -180,30 +183,30 @@ class Applier:
             del self._digests[next(iter(self._digests))]
         if not self.applied_index % COMPARED_EVERY:
             self.last_compared = (self.applied_index, self.digest)
-        with self._telling:
+        with self._touched_lock:
             self._touched |= self._references.touched
             self._references.touched.clear()
 
     def digest_at(self, index: int) -> bytes | None:
-        """The digest after entry `index`, if this node has stopped there lately."""
+        """Return the digest after entry `index`, or None unless a recent transaction ended at exactly that entry."""
         compared, digest = self.last_compared
         return digest if compared == index and digest else self._digests.get(index)
 
     def take_touched(self) -> set[int]:
-        """The buckets whose references changed since the last call, or since the start.
+        """Return the partitions whose chunk references changed since the last call, or since the catalog was opened.
 
-        Changes by an earlier start are not included, so the caller begins with all buckets.
+        Changes made before a restart are not included, so the caller must begin with all partitions.
         """
-        with self._telling:
+        with self._touched_lock:
             touched, self._touched = self._touched, set()
         return touched
 
-    def _committed(self, _: object, __: str, pages: int) -> int:
+    def _on_wal_commit(self, _: object, __: str, pages: int) -> int:
         self._wal_pages = pages
         return 0
 
     def is_short(self, entries: Sequence[LogEntry]) -> bool:
-        """Whether applying these takes a moment only, and waits neither for the disk nor for another thread."""
+        """Return whether applying `entries` will be quick: they are small, and no checkpoint or lock is in the way."""
         return (
             self._wal_pages < CHECKPOINT_PAGES
             and not self._applying.locked()
@@ -211,21 +214,21 @@ class Applier:
         )
 
     def _checkpoint(self) -> None:
-        """Copy the write-ahead log to the file, and sync both, if it has grown long."""
+        """Checkpoint the write-ahead log into the database file if it has grown long."""
         if self._wal_pages >= CHECKPOINT_PAGES:
             with suppress(StoreFull), translated(self._path):
                 self._connection.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
-            self._wal_pages = 0  # with a reader in the way, the next commit tells
+            self._wal_pages = 0  # if a reader blocked the checkpoint, the next commit reports the real size
 
     def apply(self, entries: Sequence[LogEntry]) -> list[Applied]:
-        """Apply committed entries.
+        """Apply committed entries, and return their commands with the outcomes, in order.
 
-        Entries up to `applied_index` are skipped; the others must follow it without a gap. Returns the commands of the
-        new entries with their outcomes, in order. CatalogHalted: stop the node (see the module docstring). StoreFull,
-        FileDamaged, StoreError: the file could not be written.
+        Entries up to `applied_index` are skipped; the others must follow it without a gap. Raises CatalogHalted if an
+        entry cannot be applied; the node must then stop. Raises StoreFull, FileDamaged or StoreError if the file cannot
+        be written.
 
-        A transaction ends where all nodes compare their digests. If a later one raises, the results of the earlier ones
-        are returned by the next call.
+        A transaction always ends at an index where nodes compare their digests, so one call may use several. If a later
+        transaction raises, the results of the earlier ones are returned by the next call.
         """
         while entries:
             count = COMPARED_EVERY - (entries[0].index - 1) % COMPARED_EVERY
@@ -239,7 +242,7 @@ class Applier:
         with self._applying:
             self._checkpoint()
             self._apply_in_run(entries, results)
-        self._tell()
+        self._publish_state()
         return results
 
     def _apply_in_run(self, entries: Sequence[LogEntry], results: list[Applied]) -> None:
@@ -256,7 +259,7 @@ class Applier:
             if index != self.applied_index:
                 self._references.flush()
                 self._rows.finish(index, term)
-                self._newest.add_if_many()
+                self._unindexed.add_if_many()
 
     @contextmanager
     def _run(self) -> Iterator[None]:
@@ -264,7 +267,7 @@ class Applier:
             with translated(self._path), transaction(self._connection):
                 yield
         except BaseException:
-            self._begin_anew()
+            self._reload()
             raise
 
     def _check_known(self, entry: LogEntry) -> None:
@@ -288,87 +291,91 @@ class Applier:
             raise CatalogHalted(entry.index, str(error)) from error
         log_ms = self._rows.count("log_ms", min(max(batch.elapsed_ms, 0), ELAPSED_MS_MAX))
         for command in commands:
-            step = Step(self._rows, self._references, self._outcomes, entry.index, log_ms)
+            context = Step(self._rows, self._references, self._outcomes, entry.index, log_ms)
             outcome = self._outcomes.find(command.id)
             if outcome is None:
-                outcome = self._carry_out(step, command)
-                if self._is_remembered(command, outcome):
+                outcome = self._execute(context, command)
+                if self._needs_outcome_row(command, outcome):
                     self._outcomes.add(command.id, outcome, log_ms)
-            results.append(Applied(entry.index, command.id, outcome, tuple(step.changes)))
+            results.append(Applied(entry.index, command.id, outcome, tuple(context.changes)))
         self._outcomes.forget(log_ms)
 
     @staticmethod
-    def _is_remembered(command: AnyCommand, outcome: Outcome) -> bool:
-        """Whether the outcome needs a row.
+    def _needs_outcome_row(command: AnyCommand, outcome: Outcome) -> bool:
+        """Return whether the outcome needs a row in the `outcome` table.
 
-        A successful commit does not: `Outcomes.find` reads the version that it made. Nor does a commit or refer that
-        was refused because of condemned chunks: the same command is proposed again after the holders were asked again.
+        A successful commit usually does not, since `Outcomes.find` reads the version that it created. Neither does a
+        Commit or Refer that was refused because of condemned chunks: the same command is proposed again after the
+        holders have been queried again.
         """
         if isinstance(command, Commit) and not outcome.reason:
             return command.id != command.version_id
         return not (isinstance(command, Commit | Refer) and outcome.reason in CONDEMNED_REASONS)
 
-    def _carry_out(self, step: Step, command: AnyCommand) -> Outcome:
+    def _execute(self, context: Step, command: AnyCommand) -> Outcome:
         if isinstance(command, Tick):
-            return step.applied()
+            return context.applied()
         if isinstance(command, Settle):
-            return self._settle(step, command)
+            return self._settle(context, command)
         writes = self._rows.writes
         try:
-            if not self._founded and not isinstance(command, Found):
-                self._founded = self._rows.get(CLUSTER, 1) is not None
-                if not self._founded:
+            if not self._cluster_exists and not isinstance(command, Found):
+                self._cluster_exists = self._rows.get(CLUSTER, 1) is not None
+                if not self._cluster_exists:
                     raise Refused("unfounded", "this log has not founded a cluster yet")
-            return _CARRY_OUT[type(command)](step, command)
+            return _HANDLERS[type(command)](context, command)
         except Refused as refused:
-            assert self._rows.writes == writes and not step.changes, "a refused command has changed something"
+            assert self._rows.writes == writes and not context.changes, "a refused command has changed something"
             addresses = refused.addresses if isinstance(refused, ChunksCondemned) else []
-            return Outcome(refused.reason, str(refused), 0, step.index, bytes.fromhex("".join(addresses)))
+            return Outcome(refused.reason, str(refused), 0, context.index, bytes.fromhex("".join(addresses)))
 
-    def _settle(self, step: Step, command: Settle) -> Outcome:
-        """The outcome of the target command. If it has none, it is voided and can never be applied."""
+    def _settle(self, context: Step, command: Settle) -> Outcome:
+        """Return the outcome of the target command. If it has none yet, void it so that it can never be applied."""
         outcome = self._outcomes.find(command.target)
         if outcome is None:
-            outcome = Outcome(reason=VOID, text="the command was not applied and never will be", revision=step.index)
+            outcome = Outcome(reason=VOID, text="the command was not applied and never will be", revision=context.index)
             if command.target != command.id:
-                self._outcomes.add(command.target, outcome, step.log_ms)
+                self._outcomes.add(command.target, outcome, context.log_ms)
         return outcome
 
     def make_durable(self) -> int:
-        """Sync the applied state to disk, and return its log index. Does not wait for readers."""
+        """Fsync the applied state, and return the log index up to which it is durable. Does not wait for readers."""
         with self._applying:
             index = self.applied_index
-        sync_committed(self._path)  # entries are applied meanwhile
+        sync_committed(self._path)  # without the lock, so that applying can continue
         self.durable_index = max(self.durable_index, index)
         return index
 
     def install(self, snapshot: Path) -> None:
-        """Replace the catalog by `snapshot`, which `catalog.snapshot` has checked. On disk when this returns.
+        """Durably replace the catalog with `snapshot`, which must have passed `check_snapshot`.
 
-        One transaction: readers, and the next start after a crash, see either the old catalog or the new one.
-        StoreError: the snapshot is not newer than the catalog, which stays as it is, or cannot be read.
+        This is one transaction: readers, and the next start after a crash, see either the old catalog or the new one.
+        Raises StoreError, leaving the catalog unchanged, if the snapshot is unreadable or not newer than the catalog.
         """
         with closing(open_catalog(snapshot)) as source, translated(snapshot):
             (index,) = source.execute("SELECT log_index FROM applied").fetchone()
         with self._applying:
             if index <= self.applied_index:
-                raise StoreError(f"{snapshot.name} ends at {index}, and {self.applied_index} is applied here")
+                raise StoreError(f"{snapshot.name} ends at entry {index}, but {self.applied_index} is already applied")
             replace_content(self._connection, snapshot)
-            self._begin_anew()
-            with self._telling:
+            self._reload()
+            with self._touched_lock:
                 self._touched = set(range(BUCKET_COUNT))
-            # Not a checkpoint, which would wait for readers: the caller may compact the log next.
+            # Fsync now, since the caller may compact the log next. A checkpoint would have to wait for readers.
             sync_committed(self._path)
             self.durable_index = self.applied_index
 
     def configuration(self) -> tuple[int, Configuration]:
-        """The newest applied configuration and the index of its entry; an empty one and 0 if there is none."""
+        """Return the log index and content of the newest applied Raft configuration, or 0 and an empty one."""
         with self._applying, translated(self._path):
             row = self._rows.get(VOTING, 1)
         return (row[2], Configuration.decode(row[1])) if row else (0, Configuration())
 
     def place(self) -> SnapshotPlace:
-        """The last applied entry, and the configuration there. Before the first change, only the founder votes."""
+        """Return the index and term of the last applied entry, with the Raft configuration in force there.
+
+        Until the configuration first changes, the node that created the cluster is the only voter.
+        """
         since, configuration = self.configuration()
         with self._applying, translated(self._path):
             cluster = self._rows.get(CLUSTER, 1)
@@ -377,6 +384,6 @@ class Applier:
         return SnapshotPlace(self.applied_index, self.applied_term, configuration, since)
 
     def close(self) -> None:
-        """Close the file after the current run. Idempotent."""
+        """Wait for the current transaction, then close the file. Idempotent."""
         with self._applying, translated(self._path):
             self._connection.close()

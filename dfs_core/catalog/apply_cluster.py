@@ -1,8 +1,9 @@
-"""Commands about the cluster: members, settings, level, access keys, secret epochs and catalog snapshots.
+"""Apply cluster commands: members, settings, feature level, access keys, secret epochs and catalog snapshots.
 
-The proposer has verified what needs cryptography: that a node id belongs to its certificate, that a joining node has
-the key, and that an invitation's secret has the given hash. The log decides the rest: an invitation is used once, the
-id of a removed member is never used again, and the last full node stays.
+The proposer has already done the cryptographic checks: that a node id matches its certificate, that a joining node has
+the private key, and that an invitation's secret has the given hash. The remaining rules are enforced here, in log
+order: an invitation is used only once, the id of a removed member is never reused, and the last full node cannot be
+removed.
 """
 
 from __future__ import annotations
@@ -90,31 +91,31 @@ _ROLE, _STATE = MEMBER.names.index("role"), MEMBER.names.index("state")
 _CERTIFICATE, _JOINED_AT = MEMBER.names.index("certificate"), MEMBER.names.index("joined_at")
 
 
-def found(step: Step, command: Found) -> Outcome:
-    """Create the cluster, with the founder as first member."""
-    if step.rows.get(CLUSTER, 1) is not None:
+def found(context: Step, command: Found) -> Outcome:
+    """Create the cluster, with `command.founder` as its first member."""
+    if context.rows.get(CLUSTER, 1) is not None:
         raise Refused("founded", "this log has founded a cluster already")
     require(len(command.cluster) == ClusterId.size, "a cluster id is 16 bytes")
     _check_member(command.founder)
     require(command.founder.role == "full", "the founder is a full node")
     for name, value in (("copies", command.copies), ("chunk_bytes", command.chunk_bytes)):
         require(not (why := refusal(name, value)), why)
-    step.rows.insert(CLUSTER, (1, command.cluster, command.founder.node, step.index))
-    step.rows.insert(SETTING, ("copies", command.copies))
-    step.rows.insert(SETTING, ("chunk_bytes", command.chunk_bytes))
-    _add_member(step, command.founder)
-    return step.applied()
+    context.rows.insert(CLUSTER, (1, command.cluster, command.founder.node, context.index))
+    context.rows.insert(SETTING, ("copies", command.copies))
+    context.rows.insert(SETTING, ("chunk_bytes", command.chunk_bytes))
+    _add_member(context, command.founder)
+    return context.applied()
 
 
-def admit(step: Step, command: Admit) -> Outcome:
+def admit(context: Step, command: Admit) -> Outcome:
     """Add a member and mark its invitation as used. Idempotent."""
     record = command.member
     _check_member(record)
     require(16 <= len(command.secret_hash) <= 64, "an invitation's secret hash is 16 to 64 bytes")
-    spent = step.rows.get(SPENT, command.secret_hash)
+    spent = context.rows.get(SPENT, command.secret_hash)
     if spent is not None and spent[1] != record.node:
         raise Refused("spent", "this invitation was redeemed by another node; ask for a new one")
-    member = step.rows.get(MEMBER, record.node)
+    member = context.rows.get(MEMBER, record.node)
     if member is not None:
         if member[_STATE] == REMOVED:
             raise Refused(
@@ -123,100 +124,100 @@ def admit(step: Step, command: Admit) -> Outcome:
         if member[_CERTIFICATE] != record.certificate:
             why = "spent" if spent is not None else "member"
             raise Refused(why, "this node is a member already, with another certificate")
-    inviter = step.rows.get(MEMBER, command.invited_by)
+    inviter = context.rows.get(MEMBER, command.invited_by)
     if spent is None and (inviter is None or inviter[_STATE] == REMOVED):
         raise Refused("inviter", "who sent the invitation is not a member; ask a member for a new one")
-    level = step.rows.counter("level")
-    runs_no_node = record.role == "operator" and level >= LIMITS_RIGHTS  # so its program may be older
-    if command.level < level and not runs_no_node:  # only full nodes that all know this field are at a level above 0
+    level = context.rows.counter("level")
+    runs_no_node = record.role == "operator" and level >= LIMITS_RIGHTS  # so it may run an older release
+    if command.level < level and not runs_no_node:  # above level 0, all full nodes know this field
         raise Refused("level", "this cluster needs a newer dfs than the one that wants to join: upgrade that one first")
-    if level >= LIMITS_RIGHTS:  # older programs ignore this field
+    if level >= LIMITS_RIGHTS:  # older releases ignore this field
         require(record.can in ("", *RIGHTS), f"an operator can {', '.join(RIGHTS)}")
     if spent is None:
-        step.rows.insert(SPENT, (command.secret_hash, record.node, step.index))
+        context.rows.insert(SPENT, (command.secret_hash, record.node, context.index))
     if member is not None:
         return Outcome(revision=member[_JOINED_AT])
-    _add_member(step, record)
+    _add_member(context, record)
     if level >= LIMITS_RIGHTS:
-        _note_grant(step, record.node, record.can, "", record.invited_by or command.invited_by)
-    return step.applied()
+        _record_grant(context, record.node, record.can, "", record.invited_by or command.invited_by)
+    return context.applied()
 
 
-def _note_grant(step: Step, subject: bytes, can: str, prefix: str, made_by: bytes) -> None:
-    step.rows.insert(GRANT, (subject, can, prefix, made_by))
+def _record_grant(context: Step, subject: bytes, can: str, prefix: str, made_by: bytes) -> None:
+    context.rows.insert(GRANT, (subject, can, prefix, made_by))
 
 
-def set_member(step: Step, command: SetMember) -> Outcome:
+def set_member(context: Step, command: SetMember) -> Outcome:
     """Change a member's zone, capacity or state."""
     require(0 <= command.capacity <= CAPACITY_BYTES_MAX, f"a capacity is 0 to {CAPACITY_BYTES_MAX} bytes")
     require({command.state, command.expects} <= {"", *STATES}, f"a member is {', '.join(STATES)}")
     _check_zone(command.zone)
-    member = step.rows.get(MEMBER, command.node)
+    member = context.rows.get(MEMBER, command.node)
     if member is None:
         raise Refused("unknown_node", "no member has this id; 'dfs-core peers' lists them")
     if member[_STATE] == REMOVED:
         if command.state == REMOVED:
-            return step.applied()
+            return context.applied()
         raise Refused("removed", "this node was removed from the cluster; its id never returns")
     if command.expects not in ("", member[_STATE]):
         raise Refused("state", f"this node is {member[_STATE]} by now, not {command.expects}")
     if command.state == REMOVED and member[_ROLE] == "full":
-        (others,) = step.rows.execute(
+        (others,) = context.rows.execute(
             "SELECT count(*) FROM member WHERE role = 'full' AND state <> 'removed' AND node <> ?", (command.node,)
         ).fetchone()
         if others == 0:
             raise Refused("last_full", "this is the last full node: without it nobody could read or decide anything")
-    wanted = dict(zip(MEMBER.names, member, strict=True))
-    asked = {"zone": command.zone, "capacity": command.capacity, "state": command.state}
-    wanted.update({name: value for name, value in asked.items() if value})
+    columns = dict(zip(MEMBER.names, member, strict=True))
+    requested = {"zone": command.zone, "capacity": command.capacity, "state": command.state}
+    columns.update({name: value for name, value in requested.items() if value})
     if command.unzoned:
-        wanted["zone"] = ""
-    changed = tuple(wanted.values())
+        columns["zone"] = ""
+    changed = tuple(columns.values())
     if changed != member:
-        step.rows.replace(MEMBER, member, changed)
-        layout_changed(step, command.node)
+        context.rows.replace(MEMBER, member, changed)
+        layout_changed(context, command.node)
     if command.state == REMOVED and member[_ROLE] == "operator":
-        _end_grants_of(step, command.node)
-    return step.applied()
+        _revoke_grants_of(context, command.node)
+    return context.applied()
 
 
-def _end_grants_of(step: Step, operator: bytes) -> None:
-    """Remove the operators that a removed operator invited, those that these invited, and all their access keys.
+def _revoke_grants_of(context: Step, operator: bytes) -> None:
+    """Revoke what a removed operator granted: the operators that it invited, recursively, and all their access keys.
 
-    Vaults stay, since they may have the only copy of a chunk.
+    Vaults are kept, since they may have the only copy of a chunk.
     """
-    ended = [operator] if step.rows.counter("level") >= LIMITS_RIGHTS else []
-    for creator in ended:  # grows meanwhile
-        made = step.rows.execute("SELECT subject FROM granted WHERE made_by = ? ORDER BY subject", (creator,))
+    revoked = [operator] if context.rows.counter("level") >= LIMITS_RIGHTS else []
+    for creator in revoked:  # the list grows during the loop
+        made = context.rows.execute("SELECT subject FROM granted WHERE made_by = ? ORDER BY subject", (creator,))
         for (subject,) in made.fetchall():
-            member = step.rows.get(MEMBER, subject)
+            member = context.rows.get(MEMBER, subject)
             if member is None:
-                _delete_access(step, subject.decode())
+                _delete_access(context, subject.decode())
             elif member[_ROLE] == "operator" and member[_STATE] != REMOVED:
-                step.rows.replace(MEMBER, member, (*member[:_STATE], REMOVED, *member[_STATE + 1 :]))
-                layout_changed(step, subject)
-                ended.append(subject)
+                context.rows.replace(MEMBER, member, (*member[:_STATE], REMOVED, *member[_STATE + 1 :]))
+                layout_changed(context, subject)
+                revoked.append(subject)
 
 
-def set_setting(step: Step, command: SetSetting) -> Outcome:
+def set_setting(context: Step, command: SetSetting) -> Outcome:
     """Change a cluster setting."""
     if why := refusal(command.name, command.value):
         raise Refused("setting", why)
-    before = step.rows.get(SETTING, command.name)
+    before = context.rows.get(SETTING, command.name)
     after = (command.name, command.value)
     if before == after:
-        return step.applied()
+        return context.applied()
     if before is None:
-        step.rows.insert(SETTING, after)
+        context.rows.insert(SETTING, after)
     else:
-        step.rows.replace(SETTING, before, after)
-    step.changes.append(SettingChanged(command.name, command.value))
+        context.rows.replace(SETTING, before, after)
+    context.changes.append(SettingChanged(command.name, command.value))
     if command.name == "copies":
-        layout_changed(step, b"")
-    return step.applied()
+        layout_changed(context, b"")
+    return context.applied()
 
 
-def _add_member(step: Step, record: MemberRecord) -> None:
+def _add_member(context: Step, record: MemberRecord) -> None:
     row: tuple[Any, ...] = (
         record.node,
         record.certificate,
@@ -225,16 +226,16 @@ def _add_member(step: Step, record: MemberRecord) -> None:
         record.capacity,
         "joined",
         " ".join(record.addresses),
-        step.index,
+        context.index,
     )
-    step.rows.insert(MEMBER, row)
-    layout_changed(step, record.node)
+    context.rows.insert(MEMBER, row)
+    layout_changed(context, record.node)
 
 
-def layout_changed(step: Step, node: bytes) -> None:
-    """Note a new revision of the layout. `node`: the changed member, or empty."""
-    step.rows.set_counter("layout", step.index)
-    step.changes.append(MembersChanged(step.index, node))
+def layout_changed(context: Step, node: bytes) -> None:
+    """Record a new revision of the layout. `node` is the id of the changed member, or empty if there is none."""
+    context.rows.set_counter("layout", context.index)
+    context.changes.append(MembersChanged(context.index, node))
 
 
 def _check_member(record: MemberRecord) -> None:
@@ -249,148 +250,151 @@ def _check_member(record: MemberRecord) -> None:
 
 
 def _check_zone(zone: str) -> None:
-    # Stays as it is, since the outcome must not change: `model.member.check_zone` may differ.
+    # Do not replace this with `model.member.check_zone`: that may change between releases, and outcomes must not.
     fits = len(zone.encode()) <= ZONE_BYTES_MAX and not any(
-        ord(sign) < 0x20 or 0x7F <= ord(sign) < 0xA0 for sign in zone
+        ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in zone
     )
     require(fits, f"a zone is at most {ZONE_BYTES_MAX} bytes of text without control characters")
 
 
-def raise_level(step: Step, command: RaiseLevel) -> Outcome:
-    """Raise the cluster's level. CatalogHalted: this program does not know it.
+def raise_level(context: Step, command: RaiseLevel) -> Outcome:
+    """Raise the cluster's feature level. Raises CatalogHalted if this release does not support the new level.
 
-    The level is also in the header of the catalog's file, so that older programs refuse to open it or a snapshot of it.
+    The level is also written to the header of the catalog file, so that older releases refuse to open the catalog or a
+    snapshot of it.
     """
     if command.level > LEVEL:
-        raise CatalogHalted(step.index, f"the cluster is at level {command.level} from here on, this dfs knows {LEVEL}")
-    level = step.rows.counter("level")
+        raise CatalogHalted(
+            context.index, f"the cluster is at level {command.level} from here on, this dfs knows {LEVEL}"
+        )
+    level = context.rows.counter("level")
     if command.level <= level:
         raise Refused("level", f"the cluster is at level {level} already")
-    if command.revision != step.rows.counter("layout"):
+    if command.revision != context.rows.counter("layout"):
         raise Refused("state", "the member list is another by now: not every member may know the level")
-    step.rows.set_counter("level", command.level)
+    context.rows.set_counter("level", command.level)
     for added_at, tables in ADDED_TABLES.items():
         if level < added_at <= command.level:
             for table in tables:
-                step.rows.execute(table.create)
-    step.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + command.level}")
-    return step.applied()
+                context.rows.execute(table.create)
+    context.rows.execute(f"PRAGMA user_version = {SCHEMA_VERSION + command.level}")
+    return context.applied()
 
 
-def place_on_vaults(step: Step, command: PlaceOnVaults) -> Outcome:
-    """Set how many copies of each chunk belong on vaults. This is a change of the layout."""
-    require_level(step, KEEPS_ON_VAULTS)
+def place_on_vaults(context: Step, command: PlaceOnVaults) -> Outcome:
+    """Set how many copies of each chunk belong on vaults. This creates a new revision of the layout."""
+    require_level(context, KEEPS_ON_VAULTS)
     require(0 <= command.copies <= COPIES_MAX, f"copies on vaults are 0 to {COPIES_MAX}")
-    if command.copies != step.rows.counter("vault_copies"):
-        step.rows.set_counter("vault_copies", command.copies)
-        layout_changed(step, b"")
-    return step.applied()
+    if command.copies != context.rows.counter("vault_copies"):
+        context.rows.set_counter("vault_copies", command.copies)
+        layout_changed(context, b"")
+    return context.applied()
 
 
-def set_presence(step: Step, command: SetPresence) -> Outcome:
-    """Note whether a node comes and goes, and whether a vault may vote. This is a change of the layout."""
-    require_level(step, COMES_AND_GOES)
+def set_presence(context: Step, command: SetPresence) -> Outcome:
+    """Set how long an intermittent node may be offline, and whether a vault is a witness. This changes the layout."""
+    require_level(context, COMES_AND_GOES)
     require(0 <= command.away_ms <= AWAY_S_MAX * 1000, f"a node may be away for up to {AWAY_S_MAX / 86400:.0f} days")
-    member = step.rows.get(MEMBER, command.node)
+    member = context.rows.get(MEMBER, command.node)
     if member is None or member[_ROLE] == "operator" or member[_STATE] == REMOVED:
         raise Refused("unknown_node", "no node has this id; 'dfs-core peers' lists them")
     require(not command.witness or member[_ROLE] == "vault", "only a vault can be a witness")
-    before = step.rows.get(PRESENCE, command.node)
+    before = context.rows.get(PRESENCE, command.node)
     after = (command.node, command.away_ms, int(command.witness))
     if after == (before or (command.node, 0, 0)):
-        return step.applied()
+        return context.applied()
     if before is None:
-        step.rows.insert(PRESENCE, after)
+        context.rows.insert(PRESENCE, after)
     else:
-        step.rows.replace(PRESENCE, before, after)
-    layout_changed(step, command.node)
-    return step.applied()
+        context.rows.replace(PRESENCE, before, after)
+    layout_changed(context, command.node)
+    return context.applied()
 
 
-def grant_access(step: Step, command: GrantAccess) -> Outcome:
-    """Add an access key. Refused("taken"): there is one with this name or id.
+def grant_access(context: Step, command: GrantAccess) -> Outcome:
+    """Add an S3 access key. Raises Refused("taken") if a key with this name or id exists. Needs feature level 2.
 
-    The secret is derived from the cluster secret of `epoch`, or sealed with it (`crypto/access_keys.py`). Level 2.
+    The key's secret is derived from the cluster secret of `command.epoch`, or sealed with it (`crypto/access_keys.py`).
     """
-    require_level(step, SERVES_OBJECTS)
+    require_level(context, SERVES_OBJECTS)
     _check_text(command.access_key_id, "an access key's id")
     _check_text(command.name, "an access key's name")
     require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
     if command.bucket:
         require_valid(lambda: check_key(command.bucket))
         require("/" not in command.bucket, "a bucket is the first part of a key")
-    if step.rows.get(SECRET_EPOCH, command.epoch) is None:
+    if context.rows.get(SECRET_EPOCH, command.epoch) is None:
         raise Refused("epoch", f"there is no secret epoch {command.epoch}")
-    taken = step.rows.execute(
+    taken = context.rows.execute(
         "SELECT 1 FROM access WHERE access_key_id = ? OR name = ?", (command.access_key_id, command.name)
     ).fetchone()
     if taken is not None:
         raise Refused("taken", f"there is an access key with the name '{command.name}' or the same id already")
-    limits_rights = step.rows.counter("level") >= LIMITS_RIGHTS
+    limits_rights = context.rows.counter("level") >= LIMITS_RIGHTS
     if limits_rights:
         require(command.can in ("", "add"), "an access key can do everything, or 'add'")
         require(len(command.prefix.encode()) <= KEY_BYTES_MAX, f"a prefix has at most {KEY_BYTES_MAX} bytes")
     row = (command.access_key_id, command.name, int(command.read_only), command.bucket, command.epoch, command.wall_ms)
-    step.rows.insert(ACCESS, row)
+    context.rows.insert(ACCESS, row)
     if limits_rights:
-        _note_grant(step, command.access_key_id.encode(), command.can, command.prefix, command.made_by)
-    if command.sealed and step.rows.counter("level") >= TAKES_SECRETS:  # older programs ignore this field
-        step.rows.insert(GIVEN_SECRET, (command.access_key_id, command.sealed))
-    return step.applied()
+        _record_grant(context, command.access_key_id.encode(), command.can, command.prefix, command.made_by)
+    if command.sealed and context.rows.counter("level") >= TAKES_SECRETS:  # older releases ignore this field
+        context.rows.insert(GIVEN_SECRET, (command.access_key_id, command.sealed))
+    return context.applied()
 
 
-def revoke_access(step: Step, command: RevokeAccess) -> Outcome:
+def revoke_access(context: Step, command: RevokeAccess) -> Outcome:
     """Delete an access key."""
-    require_level(step, SERVES_OBJECTS)
-    if not _delete_access(step, command.access_key_id):
+    require_level(context, SERVES_OBJECTS)
+    if not _delete_access(context, command.access_key_id):
         raise Refused("missing", "there is no such access key")
-    return step.applied()
+    return context.applied()
 
 
-def _delete_access(step: Step, access_key_id: str) -> bool:
-    """False: there is none."""
-    row = step.rows.get(ACCESS, access_key_id)
+def _delete_access(context: Step, access_key_id: str) -> bool:
+    """Delete an access key with its permissions and stored secret. Return False if it does not exist."""
+    row = context.rows.get(ACCESS, access_key_id)
     if row is None:
         return False
-    step.rows.delete(ACCESS, row)
-    if step.rows.counter("level") >= LIMITS_RIGHTS:
-        grant = step.rows.get(GRANT, access_key_id.encode())
+    context.rows.delete(ACCESS, row)
+    if context.rows.counter("level") >= LIMITS_RIGHTS:
+        grant = context.rows.get(GRANT, access_key_id.encode())
         if grant is not None:
-            step.rows.delete(GRANT, grant)
-    if step.rows.counter("level") >= TAKES_SECRETS:
-        given = step.rows.get(GIVEN_SECRET, access_key_id)
+            context.rows.delete(GRANT, grant)
+    if context.rows.counter("level") >= TAKES_SECRETS:
+        given = context.rows.get(GIVEN_SECRET, access_key_id)
         if given is not None:
-            step.rows.delete(GIVEN_SECRET, given)
+            context.rows.delete(GIVEN_SECRET, given)
     return True
 
 
-def end_one_version(step: Step, command: EndVersion) -> Outcome:
-    """Delete one version or tombstone. The newest one that is left is the key's state from here on."""
-    require_level(step, SERVES_OBJECTS)
-    check_not_held(step)
+def end_one_version(context: Step, command: EndVersion) -> Outcome:
+    """Permanently delete one version or tombstone. The newest remaining one becomes the key's current state."""
+    require_level(context, SERVES_OBJECTS)
+    check_not_held(context)
     require_valid(lambda: check_key(command.key))
     require(0 < command.number <= INTEGER_MAX, "a version number is 1 or more")
-    version = step.rows.get(VERSION, command.key, command.number)
+    version = context.rows.get(VERSION, command.key, command.number)
     if version is None:
         raise Refused("missing", f"'{command.key}' has no version {command.number}")
-    if is_locked(step, command.number, bypass=command.bypass):
+    if is_locked(context, command.number, bypass=command.bypass):
         raise Refused("locked", f"version {command.number} of '{command.key}' is locked: it cannot be deleted yet")
-    before = current_of(step, command.key)
-    gone = end_version(step, version)
-    number, size, removed = step.rows.execute(
+    before = current_of(context, command.key)
+    unreferenced = end_version(context, version)
+    number, size, removed = context.rows.execute(
         "SELECT number, size, removed FROM version WHERE key = ? ORDER BY number DESC LIMIT 1", (command.key,)
     ).fetchone() or (0, 0, 1)
     after = None if removed else (number, size)
     if after != before:
-        set_current(step, command.key, before, after)
-        step.changes.append(KeyChanged(command.key, number, removed=after is None))
-    report_unreferenced(step, gone)
-    return step.applied()
+        set_current(context, command.key, before, after)
+        context.changes.append(KeyChanged(command.key, number, removed=after is None))
+    report_unreferenced(context, unreferenced)
+    return context.applied()
 
 
 def _check_text(text: str, what: str) -> None:
     fits = 0 < len(text.encode()) <= ACCESS_NAME_BYTES_MAX and not any(
-        ord(sign) < 0x20 or 0x7F <= ord(sign) < 0xA0 for sign in text
+        ord(character) < 0x20 or 0x7F <= ord(character) < 0xA0 for character in text
     )
     require(fits, f"{what} is 1 to {ACCESS_NAME_BYTES_MAX} bytes of text without control characters")
 
@@ -400,39 +404,39 @@ HASH_BYTES = 32
 _CONFIRMED = SECRET_EPOCH.names.index("confirmed")
 
 
-def secret_epoch(step: Step, command: SecretEpoch) -> Outcome:
-    """Start a secret epoch. Its recovery sheet is not confirmed yet."""
+def secret_epoch(context: Step, command: SecretEpoch) -> Outcome:
+    """Start a new secret epoch, whose recovery sheet is not confirmed yet."""
     require(len(command.hash) == HASH_BYTES, f"a secret's hash is {HASH_BYTES} bytes")
     require(
         0 < len(command.authority) <= CERTIFICATE_BYTES_MAX, f"a certificate has 1 to {CERTIFICATE_BYTES_MAX} bytes"
     )
-    (newest,) = step.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()
+    (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM secret_epoch").fetchone()
     if command.number != newest + 1:
         raise Refused("epoch", f"the newest secret epoch is {newest}, so the next one is {newest + 1}")
-    step.rows.insert(SECRET_EPOCH, (command.number, command.hash, command.authority, 0, step.index))
-    step.changes.append(RecoveryChanged())
-    return step.applied()
+    context.rows.insert(SECRET_EPOCH, (command.number, command.hash, command.authority, 0, context.index))
+    context.changes.append(RecoveryChanged())
+    return context.applied()
 
 
-def confirm_sheet(step: Step, command: ConfirmSheet) -> Outcome:
-    """Note that the recovery sheet of this epoch was printed. Idempotent."""
-    epoch = step.rows.get(SECRET_EPOCH, command.epoch)
+def confirm_sheet(context: Step, command: ConfirmSheet) -> Outcome:
+    """Record that the recovery sheet of this epoch was printed. Idempotent."""
+    epoch = context.rows.get(SECRET_EPOCH, command.epoch)
     if epoch is None:
         raise Refused("epoch", f"there is no secret epoch {command.epoch}")
     if not epoch[_CONFIRMED]:
-        step.rows.replace(SECRET_EPOCH, epoch, (*epoch[:_CONFIRMED], 1, *epoch[_CONFIRMED + 1 :]))
-        step.changes.append(RecoveryChanged())
-    return step.applied()
+        context.rows.replace(SECRET_EPOCH, epoch, (*epoch[:_CONFIRMED], 1, *epoch[_CONFIRMED + 1 :]))
+        context.changes.append(RecoveryChanged())
+    return context.applied()
 
 
-def keep_snapshot(step: Step, command: KeepSnapshot) -> Outcome:
-    """Add a catalog snapshot and refer to its chunks.
+def keep_snapshot(context: Step, command: KeepSnapshot) -> Outcome:
+    """Register a catalog snapshot and add references to its chunks.
 
-    Manifest pages refer to them as for a version, so they are placed, repaired, scrubbed and collected like all others.
-    A snapshot has a number instead of a key.
+    The chunks are listed in manifest pages like those of a version, so they are placed, repaired, scrubbed and garbage
+    collected like all others. A snapshot has a number instead of a key.
     """
     require(len(command.snapshot_id) == VersionId.size, "a snapshot's id is 16 bytes")
-    require(0 < command.taken_at < step.index, "a snapshot is of a log index before this one")
+    require(0 < command.taken_at < context.index, "a snapshot is of a log index before this one")
     require(0 < command.size <= INTEGER_MAX, "a snapshot is not empty")
     require(0 < command.page_count <= PAGES_MAX, f"a snapshot has 1 to {PAGES_MAX} pages")
     require(bool(command.pages), "the page that names the root travels with the command")
@@ -445,15 +449,17 @@ def keep_snapshot(step: Step, command: KeepSnapshot) -> Outcome:
         root.number == command.page_count and len(root.addresses) == ADDRESS_BYTES,
         "the last page names the root alone",
     )
-    require(step.rows.get(SECRET_EPOCH, command.epoch) is not None, "a snapshot is sealed under a known secret epoch")
-    if is_committed(step, command.snapshot_id):
+    require(
+        context.rows.get(SECRET_EPOCH, command.epoch) is not None, "a snapshot is sealed under a known secret epoch"
+    )
+    if is_committed(context, command.snapshot_id):
         raise Refused("committed", "this store is a version already")
-    newest = step.rows.counter("snapshot")
+    newest = context.rows.counter("snapshot")
     if command.number != newest + 1:
         raise Refused("snapshot", f"the newest snapshot is {newest}, so the next one is {newest + 1}")
-    adopt_pages(step, command.snapshot_id, command.pages, command.page_count, command.as_of)
-    step.rows.set_counter("snapshot", command.number)
-    step.rows.insert(
+    adopt_pages(context, command.snapshot_id, command.pages, command.page_count, command.as_of)
+    context.rows.set_counter("snapshot", command.number)
+    context.rows.insert(
         SNAPSHOT,
         (
             command.number,
@@ -463,26 +469,26 @@ def keep_snapshot(step: Step, command: KeepSnapshot) -> Outcome:
             root.addresses,
             root.tail_bytes,
             command.size,
-            step.index,
-            step.log_ms,
+            context.index,
+            context.log_ms,
         ),
     )
-    step.changes.append(RecoveryChanged())
-    return step.applied()
+    context.changes.append(RecoveryChanged())
+    return context.applied()
 
 
-def drop_snapshot(step: Step, command: DropSnapshot) -> Outcome:
-    """Delete a snapshot and its references. Refused("kept"): it is among the newest.
+def drop_snapshot(context: Step, command: DropSnapshot) -> Outcome:
+    """Delete a catalog snapshot and its references. Raises Refused("kept") if it is one of the newest SNAPSHOTS_KEPT.
 
-    The proposer has checked that every node knows a newer one.
+    The proposer has checked that every node knows a newer snapshot.
     """
-    row = step.rows.get(SNAPSHOT, command.number)
+    row = context.rows.get(SNAPSHOT, command.number)
     if row is None:
         raise Refused("missing", f"snapshot {command.number} is not kept")
-    (newer,) = step.rows.execute("SELECT count(*) FROM snapshot WHERE number > ?", (command.number,)).fetchone()
+    (newer,) = context.rows.execute("SELECT count(*) FROM snapshot WHERE number > ?", (command.number,)).fetchone()
     if newer < SNAPSHOTS_KEPT:
         raise Refused("kept", f"snapshot {command.number} is among the newest {SNAPSHOTS_KEPT}")
-    step.rows.delete(SNAPSHOT, row)
-    report_unreferenced(step, delete_pages(step, row[SNAPSHOT.names.index("snapshot_id")]))
-    step.changes.append(RecoveryChanged())
-    return step.applied()
+    context.rows.delete(SNAPSHOT, row)
+    report_unreferenced(context, delete_pages(context, row[SNAPSHOT.names.index("snapshot_id")]))
+    context.changes.append(RecoveryChanged())
+    return context.applied()

@@ -1,14 +1,14 @@
-"""Commands about files: referring to chunks, committing and removing versions, and expiring old ones.
+"""Apply file commands: reference chunks, commit and remove versions, and expire old versions.
 
 A reference is a chunk address in a stored manifest page of a version or an upload. `Refer` stores pages before the
-version exists. `Commit` stores the remaining ones and takes over the others. When a version or an upload ends, the
-references of its pages are removed.
+version exists. `Commit` stores the remaining pages and adopts the earlier ones. When a version is deleted or an upload
+is abandoned, the references in its pages are removed.
 
     upload ──Refer──▶ upload ──Commit──▶ version (current) ──Commit, Remove──▶ history ──purge, Expire──▶ deleted
        └──────────────Abandon──▶ deleted
 
-The newest row of a key, which may be a tombstone, is its state. `current` contains the keys whose newest row is no
-tombstone, so that a listing reads nothing else.
+A key's newest row, which may be a tombstone, determines its state. The table `current` contains the keys whose newest
+row is not a tombstone, so that a listing needs to read nothing else.
 """
 
 from __future__ import annotations
@@ -53,67 +53,67 @@ _VERSION_ID = VERSION.names.index("version_id")
 _INDEX = VERSION.names.index("log_index")
 _REMOVED = VERSION.names.index("removed")
 _MODE, _ENDS_MS, _HOLD = (LOCKED.names.index(name) for name in ("mode", "ends_ms", "hold"))
-GOVERNANCE, COMPLIANCE = "governance", "compliance"  # how strictly a version is locked
+GOVERNANCE, COMPLIANCE = "governance", "compliance"  # the retention modes of S3 Object Lock
 
 
-def refer(step: Step, command: Refer) -> Outcome:
-    """Store a manifest page of an upload. The same page again only renews the upload."""
-    rows = step.rows
+def refer(context: Step, command: Refer) -> Outcome:
+    """Store a manifest page of an upload in progress. Repeating a page only keeps the upload from timing out."""
+    rows = context.rows
     require(len(command.upload) == VersionId.size, "an upload's id is 16 bytes")
     check_page(command.page)
-    if is_committed(step, command.upload):
+    if is_committed(context, command.upload):
         raise Refused("committed", "this store is a version already")
-    copies = command.copies if rows.counter("level") >= CHOOSES_COPIES else 0  # older programs ignore this field
+    copies = command.copies if rows.counter("level") >= CHOOSES_COPIES else 0  # older releases ignore this field
     require(0 <= copies <= COPIES_MAX, f"copies are 0 to {COPIES_MAX}")
-    fresh = new_pages(step, command.upload, [command.page], command.as_of, copies)
-    chunks = store_pages(step, command.upload, fresh, copies)
+    fresh = new_pages(context, command.upload, [command.page], command.as_of, copies)
+    chunks = store_pages(context, command.upload, fresh, copies)
     before = rows.get(UPLOAD, command.upload)
     if before is None:
-        rows.insert(UPLOAD, (command.upload, len(fresh), chunks, step.log_ms, step.log_ms))
+        rows.insert(UPLOAD, (command.upload, len(fresh), chunks, context.log_ms, context.log_ms))
         rows.count("uploads", 1)
     else:
         _, pages, known_chunks, started_ms, _ = before
         rows.replace(
-            UPLOAD, before, (command.upload, pages + len(fresh), known_chunks + chunks, started_ms, step.log_ms)
+            UPLOAD, before, (command.upload, pages + len(fresh), known_chunks + chunks, started_ms, context.log_ms)
         )
-    return step.applied()
+    return context.applied()
 
 
-def abandon(step: Step, command: Abandon) -> Outcome:
-    """End an upload and remove its references."""
-    upload = step.rows.get(UPLOAD, command.upload)
+def abandon(context: Step, command: Abandon) -> Outcome:
+    """Abort an unfinished upload and remove its chunk references."""
+    upload = context.rows.get(UPLOAD, command.upload)
     if upload is None:
-        if is_committed(step, command.upload):
+        if is_committed(context, command.upload):
             raise Refused("committed", "this store is a version already")
         raise Refused("missing", "no store under way has this id")
-    report_unreferenced(step, delete_pages(step, command.upload))
-    _end_upload(step, command.upload, committed=False)
-    return step.applied()
+    report_unreferenced(context, delete_pages(context, command.upload))
+    _end_upload(context, command.upload, committed=False)
+    return context.applied()
 
 
-def commit(step: Step, command: Commit) -> Outcome:
-    """Create a version and make it the current one of its key."""
-    _check_commit(command, step.rows.counter("level"))
-    # A version with the id of the command would be its outcome, and nothing would be carried out.
-    if is_committed(step, command.version_id, as_version=command.version_id != command.id):
+def commit(context: Step, command: Commit) -> Outcome:
+    """Create a version and make it the current version of its key."""
+    _check_commit(command, context.rows.counter("level"))
+    # If a version had the command's own id, it would have been found as its outcome, and this would not run.
+    if is_committed(context, command.version_id, as_version=command.version_id != command.id):
         raise Refused("committed", "this store is a version already")
-    replaced = current_of(step, command.key)
-    _check_expected(step, command, replaced)
-    copies = copies_now(step, command.key)
-    chunks = adopt_pages(step, command.version_id, command.pages, command.page_count, command.as_of, copies)
-    number = _store_version(step, command, chunks)
-    check_version(step, command.key, command.version_id, copies, command.page_count)
-    set_current(step, command.key, replaced, (number, command.size))
-    step.changes.append(KeyChanged(command.key, number, removed=False))
+    replaced = current_of(context, command.key)
+    _check_expected(context, command, replaced)
+    copies = copies_now(context, command.key)
+    chunks = adopt_pages(context, command.version_id, command.pages, command.page_count, command.as_of, copies)
+    number = _store_version(context, command, chunks)
+    check_version(context, command.key, command.version_id, copies, command.page_count)
+    set_current(context, command.key, replaced, (number, command.size))
+    context.changes.append(KeyChanged(command.key, number, removed=False))
     if command.moves:
-        source = current_of(step, command.source_key)
-        assert source is not None, "checked with the source"
-        add_tombstone(step, command.source_key, source, command.wall_ms)
-    return step.applied(number)
+        source = current_of(context, command.source_key)
+        assert source is not None, "_check_expected has verified the source"
+        add_tombstone(context, command.source_key, source, command.wall_ms)
+    return context.applied(number)
 
 
-def _store_version(step: Step, command: Commit, chunks: int) -> int:
-    rows = step.rows
+def _store_version(context: Step, command: Commit, chunks: int) -> int:
+    rows = context.rows
     number = rows.count("version", 1)
     row = (
         command.key,
@@ -128,8 +128,8 @@ def _store_version(step: Step, command: Commit, chunks: int) -> int:
         command.page_count,
         command.content_token,
         command.stored_by,
-        step.index,
-        step.log_ms,
+        context.index,
+        context.log_ms,
     )
     rows.insert(VERSION, row)
     rows.insert(HEAD, (number, command.head))
@@ -138,9 +138,12 @@ def _store_version(step: Step, command: Commit, chunks: int) -> int:
     return number
 
 
-def set_current(step: Step, key: str, before: tuple[int, int] | None, after: tuple[int, int] | None) -> None:
-    """Change the current version of a key. Both are number and size; None: there is none."""
-    rows = step.rows
+def set_current(context: Step, key: str, before: tuple[int, int] | None, after: tuple[int, int] | None) -> None:
+    """Change a key's current version from `before` to `after`, and update the totals.
+
+    Each is (number, size), or None if the key has no current version.
+    """
+    rows = context.rows
     if before is not None and after is not None:
         rows.replace(CURRENT, (key, before[0]), (key, after[0]))
     elif after is not None:
@@ -152,59 +155,59 @@ def set_current(step: Step, key: str, before: tuple[int, int] | None, after: tup
     rows.count("bytes", (after[1] if after else 0) - (before[1] if before else 0))
 
 
-def remove(step: Step, command: Remove) -> Outcome:
-    """Remove a key by a tombstone; with `purge`, delete its history instead."""
+def remove(context: Step, command: Remove) -> Outcome:
+    """Remove a key by adding a tombstone or, if `command.purge` is set, permanently delete all its versions."""
     require_valid(lambda: check_key(command.key))
     require(0 <= command.wall_ms <= INTEGER_MAX, "a time is not negative")
-    current = current_of(step, command.key)
+    current = current_of(context, command.key)
     if command.purge:
-        return _purge(step, command.key, current)
+        return _purge(context, command.key, current)
     if current is None:
         raise Refused("missing", f"no such key: '{command.key}'")
-    return step.applied(add_tombstone(step, command.key, current, command.wall_ms))
+    return context.applied(add_tombstone(context, command.key, current, command.wall_ms))
 
 
-def add_tombstone(step: Step, key: str, current: tuple[int, int] | None, wall_ms: int) -> int:
-    rows = step.rows
+def add_tombstone(context: Step, key: str, current: tuple[int, int] | None, wall_ms: int) -> int:
+    rows = context.rows
     number = rows.count("version", 1)
-    rows.insert(VERSION, (key, number, b"", 0, 0, 0, wall_ms, 0, 1, 0, b"", b"", step.index, step.log_ms))
+    rows.insert(VERSION, (key, number, b"", 0, 0, 0, wall_ms, 0, 1, 0, b"", b"", context.index, context.log_ms))
     rows.count("versions", 1)
-    set_current(step, key, current, None)
-    step.changes.append(KeyChanged(key, number, removed=True))
+    set_current(context, key, current, None)
+    context.changes.append(KeyChanged(key, number, removed=True))
     return number
 
 
-def _purge(step: Step, key: str, current: tuple[int, int] | None) -> Outcome:
-    rows = step.rows
+def _purge(context: Step, key: str, current: tuple[int, int] | None) -> Outcome:
+    rows = context.rows
     versions = rows.execute("SELECT * FROM version WHERE key = ? ORDER BY number", (key,)).fetchall()
     if not versions:
         raise Refused("missing", f"no such key: '{key}'")
-    if any(is_locked(step, version[1]) for version in versions):
+    if any(is_locked(context, version[1]) for version in versions):
         raise Refused("locked", f"'{key}' has a version that is locked: it cannot be deleted yet")
-    gone: list[bytes] = []
+    unreferenced: list[bytes] = []
     for version in versions:
-        gone += end_version(step, version)
+        unreferenced += end_version(context, version)
     if current is not None:
-        set_current(step, key, current, None)
-    report_unreferenced(step, gone)
-    step.changes.append(KeyChanged(key, 0, removed=True))
-    return step.applied()
+        set_current(context, key, current, None)
+    report_unreferenced(context, unreferenced)
+    context.changes.append(KeyChanged(key, 0, removed=True))
+    return context.applied()
 
 
-def end_version(step: Step, version: Row) -> list[bytes]:
-    """Delete one version or tombstone. The caller updates the current version.
+def end_version(context: Step, version: Row) -> list[bytes]:
+    """Delete one version or tombstone, and return the chunks that lost their last reference.
 
-    Returns the chunks that lost their last reference. The version's outcome is kept, so its commit cannot be applied
-    again.
+    The caller must update the key's current version. The outcome of the version's commit is kept, so that the commit
+    cannot be applied again.
     """
-    rows = step.rows
-    gone: list[bytes] = []
+    rows = context.rows
+    unreferenced: list[bytes] = []
     if not version[_REMOVED]:
-        step.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], step.log_ms)
+        context.outcomes.add_ended(version[_VERSION_ID], version[1], version[_INDEX], context.log_ms)
         content_index.forget(rows, version)
-        gone = delete_pages(step, version[_VERSION_ID])
+        unreferenced = delete_pages(context, version[_VERSION_ID])
         head = rows.get(HEAD, version[1])
-        assert head is not None, "every version that is no tombstone has a head"
+        assert head is not None, "every version except a tombstone has a head"
         rows.delete(HEAD, head)
     if rows.counter("locked") and (lock := rows.get(LOCKED, version[1])) is not None:
         rows.delete(LOCKED, lock)
@@ -212,53 +215,53 @@ def end_version(step: Step, version: Row) -> list[bytes]:
     rows.delete(VERSION, version)
     rows.count("versions", -1)
     rows.count("history_bytes", -version[_SIZE])
-    return gone
+    return unreferenced
 
 
-def is_locked(step: Step, number: int, *, bypass: bool = False) -> bool:
-    """Whether nobody may delete this version yet. `bypass`: a lock in governance mode does not count."""
-    if not step.rows.counter("locked"):
+def is_locked(context: Step, number: int, *, bypass: bool = False) -> bool:
+    """Return whether Object Lock forbids deleting this version. `bypass` ignores a lock in governance mode."""
+    if not context.rows.counter("locked"):
         return False
-    row = step.rows.get(LOCKED, number)
+    row = context.rows.get(LOCKED, number)
     if row is None:
         return False
-    return row[_HOLD] == 1 or (row[_ENDS_MS] > step.log_ms and not (bypass and row[_MODE] == GOVERNANCE))
+    return row[_HOLD] == 1 or (row[_ENDS_MS] > context.log_ms and not (bypass and row[_MODE] == GOVERNANCE))
 
 
-def report_unreferenced(step: Step, addresses: list[bytes]) -> None:
-    """Report to this node's workers which chunks lost their last reference."""
+def report_unreferenced(context: Step, addresses: list[bytes]) -> None:
+    """Notify this node's workers of the chunks that lost their last reference."""
     if addresses:
-        step.changes.append(ChunksUnreferenced(tuple(addresses)))
+        context.changes.append(ChunksUnreferenced(tuple(addresses)))
 
 
-def _end_upload(step: Step, upload: bytes, *, committed: bool) -> None:
-    row = step.rows.get(UPLOAD, upload)
-    assert row is not None, "the caller has seen it"
-    step.rows.delete(UPLOAD, row)
-    step.rows.count("uploads", -1)
-    step.changes.append(UploadEnded(upload, committed))
+def _end_upload(context: Step, upload: bytes, *, committed: bool) -> None:
+    row = context.rows.get(UPLOAD, upload)
+    assert row is not None, "the caller has checked that the upload exists"
+    context.rows.delete(UPLOAD, row)
+    context.rows.count("uploads", -1)
+    context.changes.append(UploadEnded(upload, committed))
 
 
-def current_of(step: Step, key: str) -> tuple[int, int] | None:
-    """The current version's number and size."""
-    found: tuple[int, int] | None = step.rows.execute(
+def current_of(context: Step, key: str) -> tuple[int, int] | None:
+    """Return the number and size of a key's current version, or None if it has none."""
+    found: tuple[int, int] | None = context.rows.execute(
         "SELECT number, size FROM current JOIN version USING (key, number) WHERE key = ?", (key,)
     ).fetchone()
     return found
 
 
-def _check_expected(step: Step, command: Commit, current: tuple[int, int] | None) -> None:
+def _check_expected(context: Step, command: Commit, current: tuple[int, int] | None) -> None:
     number = current[0] if current is not None else 0
     if command.expects >= 0 and command.expects != number:
         raise Refused("changed", f"the key's current version is {number}, not {command.expects}")
     if not command.source_key:
         return
-    source = step.rows.get(VERSION, command.source_key, command.source_version)
+    source = context.rows.get(VERSION, command.source_key, command.source_version)
     if source is None or source[_REMOVED]:
         raise Refused("source", f"'{command.source_key}' has no version {command.source_version} any more")
     if command.moves:
-        there = current_of(step, command.source_key)
-        if there is None or there[0] != command.source_version:
+        source_current = current_of(context, command.source_key)
+        if source_current is None or source_current[0] != command.source_version:
             raise Refused("moved", f"'{command.source_key}' was changed or removed meanwhile")
 
 
@@ -287,61 +290,64 @@ def _check_commit(command: Commit, level: int) -> None:
 
 # -- Expire
 #
-# The leader proposes the versions to delete. Applying evaluates the retention policy again, with the settings and the
-# log time of this entry, so an outdated proposal deletes nothing that should stay.
+# The leader proposes the versions to delete. The retention policy is evaluated again when the entry is applied, with
+# the settings and the log time at that entry, so an outdated proposal deletes nothing that should be kept.
 
 
-def expire(step: Step, command: Expire) -> Outcome:
-    """Delete the named versions, except those that the policy keeps. Refused("kept"): it keeps all."""
-    check_not_held(step)
+def expire(context: Step, command: Expire) -> Outcome:
+    """Delete the listed versions, except those that are locked or kept by the retention policy.
+
+    Raises Refused("kept") if none can be deleted.
+    """
+    check_not_held(context)
     require_valid(lambda: check_key(command.key))
     numbers = command.numbers
     require(0 < len(numbers) <= EXPIRE_VERSIONS_MAX, f"1 to {EXPIRE_VERSIONS_MAX} versions expire at once")
     require(all(0 < number <= INTEGER_MAX for number in numbers), "a version number is 1 or more")
-    may_go = set(expired(_history(step, command.key), _policy(step), step.log_ms))
-    ending = [number for number in sorted(may_go.intersection(numbers)) if not is_locked(step, number)]
+    expirable = set(expired(_history(context, command.key), _policy(context), context.log_ms))
+    ending = [number for number in sorted(expirable.intersection(numbers)) if not is_locked(context, number)]
     if not ending:
         raise Refused("kept", "the policy keeps these versions, or they are gone already")
-    gone: list[bytes] = []
+    unreferenced: list[bytes] = []
     for number in ending:
-        version = step.rows.get(VERSION, command.key, number)
-        assert version is not None, "it was read with the history"
-        gone += end_version(step, version)
-    report_unreferenced(step, gone)
-    return step.applied()
+        version = context.rows.get(VERSION, command.key, number)
+        assert version is not None, "the version was just read from the key's history"
+        unreferenced += end_version(context, version)
+    report_unreferenced(context, unreferenced)
+    return context.applied()
 
 
-def _history(step: Step, key: str) -> list[Aged]:
-    found: Iterator[tuple[int, int, int]] = step.rows.execute(
+def _history(context: Step, key: str) -> list[Aged]:
+    found: Iterator[tuple[int, int, int]] = context.rows.execute(
         "SELECT number, log_ms, removed FROM version WHERE key = ? ORDER BY number", (key,)
     )
     return [Aged(number, log_ms, removed == 1) for number, log_ms, removed in found]
 
 
-def _policy(step: Step) -> Policy:
+def _policy(context: Step) -> Policy:
     settings = {name: setting.default for name, setting in SETTINGS.items()}
-    settings.update(step.rows.execute("SELECT name, value FROM setting"))
+    settings.update(context.rows.execute("SELECT name, value FROM setting"))
     return Policy.of(settings)
 
 
 # -- Manifest pages
 #
-# Pages are stored by version id, which is also the id of the upload. A stored page never changes: another content under
-# the same page number is a mistake of the proposer, and is refused.
+# Pages are stored by version id, which is also the id of the upload. A stored page never changes: different content
+# under the same page number is a bug in the proposer, and is refused.
 
 
-def is_committed(step: Step, version_id: bytes, *, as_version: bool = True) -> bool:
-    """Whether a catalog snapshot has this id, or, with `as_version`, a version."""
-    execute, asked = step.rows.execute, (version_id,)
-    if as_version and execute("SELECT 1 FROM version WHERE version_id = ? AND removed = 0", asked).fetchone():
+def is_committed(context: Step, version_id: bytes, *, as_version: bool = True) -> bool:
+    """Return whether `version_id` belongs to a catalog snapshot or, if `as_version` is set, to a version."""
+    execute, values = context.rows.execute, (version_id,)
+    if as_version and execute("SELECT 1 FROM version WHERE version_id = ? AND removed = 0", values).fetchone():
         return True
-    if not step.rows.counter("snapshot"):
+    if not context.rows.counter("snapshot"):
         return False
-    return execute("SELECT 1 FROM snapshot WHERE snapshot_id = ?", asked).fetchone() is not None
+    return execute("SELECT 1 FROM snapshot WHERE snapshot_id = ?", values).fetchone() is not None
 
 
 def check_page(page: ManifestPage) -> None:
-    """Refuse an invalid page."""
+    """Refuse the command if the manifest page is invalid."""
     require(0 < page.number <= PAGES_MAX, f"a page's number is 1 to {PAGES_MAX}")
     count, rest = divmod(len(page.addresses), ADDRESS_BYTES)
     require(rest == 0 and 0 < count <= PAGE_CHUNKS_MAX, f"a page names 1 to {PAGE_CHUNKS_MAX} addresses of 32 bytes")
@@ -350,50 +356,57 @@ def check_page(page: ManifestPage) -> None:
 
 
 def new_pages(
-    step: Step, version_id: bytes, pages: Sequence[ManifestPage], as_of: int, copies: int
+    context: Step, version_id: bytes, pages: Sequence[ManifestPage], as_of: int, copies: int
 ) -> list[ManifestPage]:
-    """The pages that are not stored yet. Refused: a stored one differs, or a chunk was condemned."""
+    """Return those of `pages` that are not stored yet.
+
+    Raises Refused if a page is already stored with different content, or if one of its chunks may have been deleted.
+    """
     fresh: list[ManifestPage] = []
     for page in pages:
-        stored = step.rows.get(PAGE, version_id, page.number)
+        stored = context.rows.get(PAGE, version_id, page.number)
         if stored is None:
             fresh.append(page)
         elif stored != _row(version_id, page):
             raise Refused("page_differs", f"page {page.number} of this store is here already, with other contents")
     if fresh:
-        _check_as_of(step, fresh, as_of, copies)
+        _check_as_of(context, fresh, as_of, copies)
     return fresh
 
 
-def _check_as_of(step: Step, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
-    """Refuse pages whose chunks may have been deleted since the holders confirmed them.
+def _check_as_of(context: Step, pages: Sequence[ManifestPage], as_of: int, copies: int) -> None:
+    """Refuse pages whose chunks may have been deleted since their holders confirmed them.
 
-    The holders had applied the log up to `as_of` when they answered. A chunk condemned later may be deleted by now, and
-    verdicts before the horizon are unknown. If a chunk was referenced again since, it has new copies and no verdict.
-    These are not enough if that reference wanted fewer. Then the answers must be newer than all verdicts.
+    The holders had applied the log up to `as_of` when they responded. A chunk that was condemned later may be deleted
+    by now, and deletion records before the horizon are no longer known. A chunk that has since been referenced again
+    has new copies and no deletion record. But those copies are not enough if that upload had a smaller write quorum; in
+    that case `as_of` must not be older than the newest deletion record.
     """
-    require(0 <= as_of < step.index, "as_of is a log index before this one")
-    if as_of < step.rows.counter("horizon"):
+    require(0 <= as_of < context.index, "as_of is a log index before this one")
+    if as_of < context.rows.counter("horizon"):
         raise ChunksCondemned("stale", "too old an answer of the holders to count; ask them again")
-    if as_of < step.rows.counter("condemned_at") and waited_for_fewer(step, pages, copies):
+    if as_of < context.rows.counter("condemned_at") and waited_for_fewer(context, pages, copies):
         raise ChunksCondemned("stale", "others have waited for fewer copies of a chunk; ask its holders again")
-    if not step.rows.counter("condemned"):
+    if not context.rows.counter("condemned"):
         return
-    condemned = [row[0] for page in pages for row in verdicts(step, split_addresses(page.addresses)) if row[1] > as_of]
+    condemned = [
+        row[0] for page in pages for row in verdicts(context, split_addresses(page.addresses)) if row[1] > as_of
+    ]
     if condemned:
         text = f"{len(condemned)} chunks were condemned meanwhile; send them again"
         raise ChunksCondemned("condemned", text, [address.hex() for address in condemned])
 
 
 def adopt_pages(
-    step: Step, version_id: bytes, pages: Sequence[ManifestPage], page_count: int, as_of: int, copies: int = 0
+    context: Step, version_id: bytes, pages: Sequence[ManifestPage], page_count: int, as_of: int, copies: int = 0
 ) -> int:
-    """Store the last pages of a manifest and take over the upload's. Returns the number of chunks. Refused: gaps.
+    """Store the last pages of a manifest and adopt those already stored by its upload. Return the number of chunks.
 
-    `copies`: how many the chunks of these pages need; 0: the setting.
+    `copies` is the target number of copies for the chunks in `pages`; 0 means the cluster setting. Raises Refused if
+    the manifest does not then have exactly `page_count` pages.
     """
-    rows = step.rows
-    fresh = new_pages(step, version_id, pages, as_of, copies)
+    rows = context.rows
+    fresh = new_pages(context, version_id, pages, as_of, copies)
     upload = rows.get(UPLOAD, version_id) if rows.counter("uploads") else None
     known_pages, known_chunks = (upload[1], upload[2]) if upload is not None else (0, 0)
     highest = max((page.number for page in pages), default=0)
@@ -403,39 +416,39 @@ def adopt_pages(
     # Page numbers are distinct and start at 1: if their count equals the highest number, none is missing.
     if known_pages + len(fresh) != page_count or highest != page_count:
         raise Refused("pages", f"a manifest of {page_count} pages, but {known_pages + len(fresh)} of them are here")
-    chunks = known_chunks + store_pages(step, version_id, fresh, copies)
+    chunks = known_chunks + store_pages(context, version_id, fresh, copies)
     if upload is not None:
-        _end_upload(step, version_id, committed=True)
+        _end_upload(context, version_id, committed=True)
     return chunks
 
 
-def store_pages(step: Step, version_id: bytes, pages: Sequence[ManifestPage], copies: int) -> int:
-    """Store pages and count their references. Returns the number of references."""
+def store_pages(context: Step, version_id: bytes, pages: Sequence[ManifestPage], copies: int) -> int:
+    """Store manifest pages and add a reference for each chunk in them. Return the number of references added."""
     chunks = 0
     for page in pages:
         addresses = split_addresses(page.addresses)
-        clear_verdicts(step, addresses)
-        step.rows.insert(PAGE, _row(version_id, page))
-        step.references.add(addresses, page.sizes())
-        count_page(step, version_id, page.number, addresses, copies)
+        clear_verdicts(context, addresses)
+        context.rows.insert(PAGE, _row(version_id, page))
+        context.references.add(addresses, page.sizes())
+        count_page(context, version_id, page.number, addresses, copies)
         chunks += len(addresses)
     return chunks
 
 
-def delete_pages(step: Step, version_id: bytes) -> list[bytes]:
-    """Delete all pages of a version or upload. Returns the chunks that lost their last reference."""
-    gone: list[bytes] = []
+def delete_pages(context: Step, version_id: bytes) -> list[bytes]:
+    """Delete all manifest pages of a version or upload. Return the chunks that lost their last reference."""
+    unreferenced: list[bytes] = []
     number = 0
     while True:  # one page at a time, since a manifest can be very large
-        row = step.rows.execute(
+        row = context.rows.execute(
             "SELECT * FROM page WHERE version_id = ? AND number > ? ORDER BY number LIMIT 1", (version_id, number)
         ).fetchone()
         if row is None:
-            return gone
+            return unreferenced
         number, addresses = row[1], split_addresses(row[2])
-        count_page(step, version_id, number, addresses, 0)
-        gone += step.references.drop(addresses, step.log_ms)
-        step.rows.delete(PAGE, row)
+        count_page(context, version_id, number, addresses, 0)
+        unreferenced += context.references.drop(addresses, context.log_ms)
+        context.rows.delete(PAGE, row)
 
 
 def _row(version_id: bytes, page: ManifestPage) -> tuple[bytes, int, bytes, int, int, bytes]:

@@ -1,14 +1,15 @@
-"""Commands that allow chunks to be deleted, and the hold on deletion after a forced recovery.
+"""Apply garbage collection commands, which allow chunks to be deleted, and the GC pause after a forced recovery.
 
-A *verdict* is a row of `condemned`: by the entry with this index, every holder may delete the chunk. Applying `Condemn`
-checks that nothing refers to the chunk at that entry. A verdict ends when something refers to the chunk again, which
-needs fresh copies (`apply_files.py` checks this), or when all nodes have carried it out and the log forgets it.
+A *deletion record* is a row of the table `condemned`: from the log entry with this index on, every holder may delete
+the chunk. Applying `Condemn` checks that nothing references the chunk at that entry. The record is dropped when the
+chunk is referenced again, which requires fresh copies (`apply_files.py` checks this), or by `Forget` once all nodes
+have carried out the deletion.
 
     unknown, or count 0 ──Condemn──▶ condemned ──Refer, Commit──▶ referenced
                                          └───────Forget──▶ unknown
 
-No chunk has a verdict and a reference at once. A reference that ends a verdict removes no protection: the counted
-copies existed at that time, and only a newer verdict can condemn the chunk again.
+A chunk never has a deletion record and a reference at the same time. It is safe for a new reference to drop the record:
+the copies that its upload counted existed at that time, and only a newer record can condemn the chunk again.
 """
 
 from __future__ import annotations
@@ -25,110 +26,116 @@ from dfs_core.model.ids import Address, split_addresses
 
 ID_BYTES = 16
 _LIFTED = GENERATION.names.index("lifted")
-_AT_ONCE = 1024  # rows in one query
+_QUERY_ROWS = 1024  # rows per query
 
 
-def condemn(step: Step, command: Condemn) -> Outcome:
-    """Allow the named chunks to be deleted, except referenced ones. Refused("referenced"): all are referenced."""
-    check_not_held(step)
+def condemn(context: Step, command: Condemn) -> Outcome:
+    """Write deletion records for those of the listed chunks that are unreferenced, so that holders may delete them.
+
+    Raises Refused("referenced") if all of them are referenced.
+    """
+    check_not_held(context)
     count, rest = divmod(len(command.addresses), Address.size)
     require(rest == 0 and 0 < count <= CONDEMN_CHUNKS_MAX, f"1 to {CONDEMN_CHUNKS_MAX} addresses are condemned at once")
     addresses = split_addresses(command.addresses)
     require(all(one < other for one, other in pairwise(addresses)), "addresses ascend")
     require(len(command.sizes) == count, "every address has a size")
     require(all(0 < size <= SEALED_BYTES_MAX for size in command.sizes), f"a chunk has 1 to {SEALED_BYTES_MAX} bytes")
-    told = dict(zip(addresses, command.sizes, strict=True))
-    taken = take_unreferenced(step, addresses)
+    proposed_sizes = dict(zip(addresses, command.sizes, strict=True))
+    taken = take_unreferenced(context, addresses)
     if not taken:
         raise Refused("referenced", "something refers to all of these chunks")
-    sizes = {address: told[address] if known is None else known for address, known in taken.items()}
-    clear_verdicts(step, list(sizes))  # the new verdict replaces an older one
+    sizes = {address: proposed_sizes[address] if known is None else known for address, known in taken.items()}
+    clear_verdicts(context, list(sizes))  # the new record replaces an older one
     for address, size in sizes.items():
-        step.rows.insert(CONDEMNED, (address, step.index, size))
-    step.rows.count("condemned", len(sizes))
-    step.rows.count("condemned_bytes", sum(sizes.values()))
-    step.rows.set_counter("condemned_at", step.index)
-    step.changes.append(Condemned(step.index, len(sizes), sum(sizes.values())))
-    return step.applied()
+        context.rows.insert(CONDEMNED, (address, context.index, size))
+    context.rows.count("condemned", len(sizes))
+    context.rows.count("condemned_bytes", sum(sizes.values()))
+    context.rows.set_counter("condemned_at", context.index)
+    context.changes.append(Condemned(context.index, len(sizes), sum(sizes.values())))
+    return context.applied()
 
 
-def take_unreferenced(step: Step, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
-    """Remove the chunks without references from the `reference` table, and return them with their sizes."""
-    return step.references.take_out(addresses)
+def take_unreferenced(context: Step, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
+    """Remove those of the chunks that are unreferenced from the `reference` table, and return their sizes by address.
+
+    The size is None for a chunk that the catalog does not know.
+    """
+    return context.references.take_out(addresses)
 
 
-def forget(step: Step, command: Forget) -> Outcome:
-    """Delete the verdicts up to the horizon. Answers of holders with an older `as_of` are no longer accepted."""
-    rows = step.rows
+def forget(context: Step, command: Forget) -> Outcome:
+    """Drop the deletion records up to `command.horizon`. From then on, uploads with an older `as_of` are refused."""
+    rows = context.rows
     require(0 < command.horizon <= rows.counter("condemned_at"), "the horizon is at or before the newest verdict")
     if command.horizon <= rows.counter("horizon"):
         raise Refused("forgotten", "all up to there is forgotten already")
     rows.set_counter("horizon", command.horizon)
-    question = f"SELECT * FROM condemned WHERE log_index <= ? ORDER BY log_index, address LIMIT {_AT_ONCE}"
-    while found := rows.execute(question, (command.horizon,)).fetchall():
-        _drop(step, found)
-    return step.applied()
+    query = f"SELECT * FROM condemned WHERE log_index <= ? ORDER BY log_index, address LIMIT {_QUERY_ROWS}"
+    while found := rows.execute(query, (command.horizon,)).fetchall():
+        _drop(context, found)
+    return context.applied()
 
 
-def verdicts(step: Step, addresses: Sequence[bytes]) -> list[Row]:
-    """The verdicts on these chunks, by address."""
+def verdicts(context: Step, addresses: Sequence[bytes]) -> list[Row]:
+    """Return the deletion records of these chunks, as rows of the table `condemned`."""
     found: list[Row] = []
-    for start in range(0, len(addresses), _AT_ONCE):
-        some = addresses[start : start + _AT_ONCE]
-        marks = ", ".join("?" * len(some))
-        found += step.rows.execute(f"SELECT * FROM condemned WHERE address IN ({marks}) ORDER BY address", some)
+    for start in range(0, len(addresses), _QUERY_ROWS):
+        batch = addresses[start : start + _QUERY_ROWS]
+        marks = ", ".join("?" * len(batch))
+        found += context.rows.execute(f"SELECT * FROM condemned WHERE address IN ({marks}) ORDER BY address", batch)
     return found
 
 
-def clear_verdicts(step: Step, addresses: Sequence[bytes]) -> None:
-    """Delete the verdicts on these chunks."""
-    if step.rows.counter("condemned"):
-        _drop(step, verdicts(step, addresses))
+def clear_verdicts(context: Step, addresses: Sequence[bytes]) -> None:
+    """Drop the deletion records of these chunks."""
+    if context.rows.counter("condemned"):
+        _drop(context, verdicts(context, addresses))
 
 
-def _drop(step: Step, found: Sequence[Row]) -> None:
+def _drop(context: Step, found: Sequence[Row]) -> None:
     for row in found:
-        step.rows.delete(CONDEMNED, row)
-    step.rows.count("condemned", -len(found))
-    step.rows.count("condemned_bytes", -sum(size for _, _, size in found))
+        context.rows.delete(CONDEMNED, row)
+    context.rows.count("condemned", -len(found))
+    context.rows.count("condemned_bytes", -sum(size for _, _, size in found))
 
 
 # -- Generations
 #
-# A generation of the log begins when an operator has given up a majority of the voters. Decisions that only these had
-# are lost, so chunks that they referred to may look unreferenced. Nothing is condemned and nothing expires until an
-# operator lifts this hold.
+# A new generation of the log begins with a forced recovery, when an operator gives up on a majority of the voters.
+# Entries that only those voters had are lost, so the chunks that they referenced may look unreferenced. Garbage
+# collection is therefore paused: no chunk is condemned and no version expires until an operator lifts the pause.
 
 
-def begin_generation(step: Step, command: BeginGeneration) -> Outcome:
-    """Start a generation of the log, with a hold on deletion."""
+def begin_generation(context: Step, command: BeginGeneration) -> Outcome:
+    """Start a new generation of the log after a forced recovery, with garbage collection paused."""
     require(len(command.generation_id) == ID_BYTES, f"a generation's id is {ID_BYTES} bytes")
-    newest = _newest_generation(step)
+    newest = _newest_generation(context)
     if command.number != newest + 1:
         raise Refused("generation", f"this log is of generation {newest}, so the next one is {newest + 1}")
-    step.rows.insert(GENERATION, (command.number, command.generation_id, 0, step.index))
-    step.changes.append(RecoveryChanged())
-    return step.applied()
+    context.rows.insert(GENERATION, (command.number, command.generation_id, 0, context.index))
+    context.changes.append(RecoveryChanged())
+    return context.applied()
 
 
-def lift_hold(step: Step, command: LiftHold) -> Outcome:
-    """Allow deletion again in this generation. Idempotent."""
-    row = step.rows.get(GENERATION, command.number)
-    if row is None or command.number != _newest_generation(step):
-        raise Refused("generation", f"this log is of generation {_newest_generation(step)}, not {command.number}")
+def lift_hold(context: Step, command: LiftHold) -> Outcome:
+    """End the GC pause of the newest generation, so that deletions can resume. Idempotent."""
+    row = context.rows.get(GENERATION, command.number)
+    if row is None or command.number != _newest_generation(context):
+        raise Refused("generation", f"this log is of generation {_newest_generation(context)}, not {command.number}")
     if not row[_LIFTED]:
-        step.rows.replace(GENERATION, row, (*row[:_LIFTED], 1, *row[_LIFTED + 1 :]))
-        step.changes.append(RecoveryChanged())
-    return step.applied()
+        context.rows.replace(GENERATION, row, (*row[:_LIFTED], 1, *row[_LIFTED + 1 :]))
+        context.changes.append(RecoveryChanged())
+    return context.applied()
 
 
-def check_not_held(step: Step) -> None:
-    """Refused("held"): the hold of the newest generation was not lifted."""
-    row = step.rows.get(GENERATION, _newest_generation(step))
+def check_not_held(context: Step) -> None:
+    """Raise Refused("held") if garbage collection is still paused after a forced recovery."""
+    row = context.rows.get(GENERATION, _newest_generation(context))
     if row is not None and not row[_LIFTED]:
         raise Refused("held", "nothing is deleted after a forced recovery, until 'dfs-core recovery lift'")
 
 
-def _newest_generation(step: Step) -> int:
-    (newest,) = step.rows.execute("SELECT coalesce(max(number), 0) FROM generation").fetchone()
+def _newest_generation(context: Step) -> int:
+    (newest,) = context.rows.execute("SELECT coalesce(max(number), 0) FROM generation").fetchone()
     return int(newest)

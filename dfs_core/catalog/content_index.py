@@ -1,11 +1,11 @@
-"""Finds versions by their content.
+"""Find versions by their content token.
 
-Content tokens are random, so an index on them would change another page of the file with each stored version: with a
-million versions, most of the work of storing a small file. The newest versions are therefore searched in the order of
-the log, and added to the table `content` in large batches, sorted by token.
+Content tokens are random, so an ordinary index on them would dirty a different database page for each new version. With
+a million versions, that would be most of the work of storing a small file. The newest versions are therefore scanned in
+log order, and added to the table `content` only in large batches, sorted by token.
 
-The table is not part of the catalog's logical content. Older programs do not maintain it: rows may be missing after
-`content_upto`, and rows of deleted versions may remain, so each row is compared with its version.
+The table is not part of the catalog's logical content. Older releases do not maintain it: rows may be missing after
+`content_upto`, and rows of deleted versions may remain, so each match is checked against its version.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from __future__ import annotations
 from dfs_core.catalog.schema import VERSION, Row, Rows
 from dfs_core.db.connection import Connection, transaction
 
-_START_BYTES = 8  # of the token that are stored
+_PREFIX_BYTES = 8  # only this prefix of a token is indexed
 
-# Relative to the number of versions, so that a batch changes each page of the table only a few times. A search reads up
-# to that many versions.
+# The batch size grows with the number of versions, so that each page of the table is rewritten only a few times. A
+# search scans up to one batch of versions.
 BATCH_SHARE = 16
 BATCH_MIN, BATCH_MAX = 4096, 65_536
 
@@ -29,38 +29,39 @@ _SCHEMA = (
     "CREATE TABLE IF NOT EXISTS content_upto (one INTEGER PRIMARY KEY CHECK (one = 1), log_index INTEGER NOT NULL,"
     " number INTEGER NOT NULL) STRICT",
     "INSERT OR IGNORE INTO content_upto VALUES (1, 0, 0)",
-    "DROP INDEX IF EXISTS version_by_content",  # of older programs
+    "DROP INDEX IF EXISTS version_by_content",  # created by older releases
 )
 
-_FORGET = "DELETE FROM content WHERE start = ? AND log_index = ? AND number = ?"
+_DELETE = "DELETE FROM content WHERE start = ? AND log_index = ? AND number = ?"
 
 _ADD = (
-    f"INSERT OR IGNORE INTO content SELECT substr(content_token, 1, {_START_BYTES}), log_index, number FROM version"
+    f"INSERT OR IGNORE INTO content SELECT substr(content_token, 1, {_PREFIX_BYTES}), log_index, number FROM version"
     " WHERE log_index > ? AND removed = 0 ORDER BY 1, 2, 3"
 )
 
 FIND = (
     "SELECT version.key, version.number FROM content JOIN version USING (log_index, number)"
-    f" WHERE start = substr(?1, 1, {_START_BYTES}) AND content_token = ?1 AND removed = 0"
+    f" WHERE start = substr(?1, 1, {_PREFIX_BYTES}) AND content_token = ?1 AND removed = 0"
     " UNION ALL SELECT key, number FROM version"
     " WHERE log_index > (SELECT log_index FROM content_upto WHERE one = 1) AND content_token = ?1 AND removed = 0"
 )
-"""The keys and numbers of all versions with this token."""
+"""The query for the key and number of every version with a given content token."""
 
 
 def prepare(connection: Connection) -> None:
-    """Create what is missing in a new catalog or that of an older program. The latter takes some seconds for a million
-    versions.
+    """Create the content index if the catalog is new or comes from an older release.
+
+    Upgrading a catalog with a million versions takes a few seconds.
     """
-    there = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema")}
-    if "content_upto" not in there or "version_by_content" in there:
+    existing = {name for (name,) in connection.execute("SELECT name FROM sqlite_schema")}
+    if "content_upto" not in existing or "version_by_content" in existing:
         with transaction(connection):
             for statement in _SCHEMA:
                 connection.execute(statement)
 
 
 class Newest:
-    """The versions that the table lacks. After a rollback, create a new object."""
+    """Tracks the newest versions, which are not in the content index yet. After a rollback, create a new instance."""
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
@@ -69,7 +70,7 @@ class Newest:
         self._upto, self._number = rows.execute("SELECT log_index, number FROM content_upto").fetchone()
 
     def add_if_many(self) -> None:
-        """Add them to the table if there are many. To be called last in a run of entries."""
+        """Add the unindexed versions to the content index if they fill a batch. Call this last in a transaction."""
         rows = self._rows
         newest = rows.counter("version")
         if newest - self._number > min(max(rows.counter("versions") // BATCH_SHARE, BATCH_MIN), BATCH_MAX):
@@ -79,5 +80,5 @@ class Newest:
 
 
 def forget(rows: Rows, version: Row) -> None:
-    """Delete the row of a version that is being deleted."""
-    rows.execute(_FORGET, (version[_TOKEN][:_START_BYTES], version[_INDEX], version[_NUMBER]))
+    """Remove a version that is being deleted from the content index."""
+    rows.execute(_DELETE, (version[_TOKEN][:_PREFIX_BYTES], version[_INDEX], version[_NUMBER]))

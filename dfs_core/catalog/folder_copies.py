@@ -1,14 +1,14 @@
-"""How many copies each chunk needs, where folders have a number of their own.
+"""Track the target number of copies of each chunk when folders override the cluster's `copies` setting.
 
-`SetCopies` gives a folder a number, or a single key. The nearest one above a key counts; without any, the setting
-`copies` does. A reference to a chunk counts for the number of its key, and the chunk needs the largest number of all
-its references, those of older versions included. So equal chunks in two folders keep the larger number, and lose it
-with the last reference from there. `chunk_copies` counts the references with a number; `page_copies` remembers for
-which number the references of a manifest page were counted.
+`SetCopies` sets the number of copies for a folder or a single key. A key uses its own override or that of its nearest
+enclosing folder, or else the setting `copies`. Each reference to a chunk is counted under its key's number of copies,
+and the chunk needs the largest number among all its references, including those of older versions. A chunk shared by
+two folders thus keeps the larger number until the last reference from that folder is gone. `chunk_copies` counts the
+references that have an override; `page_copies` records under which number each manifest page was counted.
 
-A new number changes no chunk in its own entry, since a folder may have millions. It notes the folder in `recount`, and
-each `Recount` entry counts some pages again, until all are done. Each page is moved by the number that its key has at
-that entry, so it does not matter what is stored, moved or chosen meanwhile.
+`SetCopies` itself changes no chunks, since a folder may have millions. It adds the folder to the table `recount`, and
+each `Recount` entry then recounts some pages until all are done. Each page gets the number that its key has at that
+entry, so uploads, moves and further changes in the meantime do no harm.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from dfs_core.limits import COPIES_DEFAULT, COPIES_MAX, PAGE_CHUNKS_MAX
 from dfs_core.model.ids import UPLOADS, bucket_of, check_key, split_addresses
 from dfs_core.model.layout import CHOOSES_COPIES
 
-BEHIND = "0"  # the character after the slash: `folder` + BEHIND is behind all keys in the folder
+BEHIND = "0"  # the character after "/": `folder` + AFTER_SLASH sorts after all keys in the folder
 
 NEXT = (
     "SELECT key, number, version_id, page_count FROM version"
@@ -39,30 +39,33 @@ NUMBERS = (
 )
 
 
-def set_copies(step: Step, command: SetCopies) -> Outcome:
-    """Give a folder or a key a number of copies, or take it back."""
-    require_level(step, CHOOSES_COPIES)
+def set_copies(context: Step, command: SetCopies) -> Outcome:
+    """Set the number of copies for a folder or key. 0 removes the override."""
+    require_level(context, CHOOSES_COPIES)
     require_valid(lambda: check_key(command.path))
     require(0 <= command.copies <= COPIES_MAX, f"copies are 0 to {COPIES_MAX}")
-    before = step.rows.get(FOLDER_COPIES, command.path)
+    before = context.rows.get(FOLDER_COPIES, command.path)
     after = (command.path, command.copies) if command.copies else None
     if before != after:
-        _write(step.rows, FOLDER_COPIES, before, after)
-        count_again(step, command.path)
-        if "/" not in command.path:  # it may be a bucket, to which uploads under way belong
-            count_again(step, UPLOADS.rstrip("/"))
-    return step.applied()
+        _write(context.rows, FOLDER_COPIES, before, after)
+        count_again(context, command.path)
+        if "/" not in command.path:  # it may be a bucket, whose number applies to its multipart uploads
+            count_again(context, UPLOADS.rstrip("/"))
+    return context.applied()
 
 
-def count_again(step: Step, path: str) -> None:
-    """Have all pages of this key, and of those below it, counted from the first one."""
-    _write(step.rows, RECOUNT, step.rows.get(RECOUNT, path), (path, path, 0, 0))
+def count_again(context: Step, path: str) -> None:
+    """Schedule a recount, from the beginning, of all manifest pages of the key `path` and the keys below it."""
+    _write(context.rows, RECOUNT, context.rows.get(RECOUNT, path), (path, path, 0, 0))
 
 
-def recount(step: Step, command: Recount) -> Outcome:
-    """Count the next pages for the numbers that their keys have now. Refused("counted"): all are done."""
-    require_level(step, CHOOSES_COPIES)
-    rows = step.rows
+def recount(context: Step, command: Recount) -> Outcome:
+    """Recount the next manifest pages under their keys' current number of copies.
+
+    Raises Refused("counted") if no recount is pending.
+    """
+    require_level(context, CHOOSES_COPIES)
+    rows = context.rows
     before: Row | None = rows.execute("SELECT * FROM recount ORDER BY path LIMIT 1").fetchone()
     if before is None:
         raise Refused("counted", "the references of all chunks are counted")
@@ -72,24 +75,24 @@ def recount(step: Step, command: Recount) -> Outcome:
         version = rows.execute(NEXT, (key, number, path + BEHIND)).fetchone()
         if version is None:
             _write(rows, RECOUNT, before, None)
-            return step.applied()
+            return context.applied()
         found_key, found_number, version_id, pages = version
         page = page + 1 if (found_key, found_number) == (key, number) else 1
         key, number = found_key, found_number
         (packed,) = rows.execute(_ADDRESSES, (version_id, page)).fetchone()
         addresses = split_addresses(packed)
-        count_page(step, version_id, page, addresses, copies_for(rows.execute, key))
+        count_page(context, version_id, page, addresses, copies_for(rows.execute, key))
         left -= len(addresses)
         if page == pages:
             number, page = number + 1, 0
     _write(rows, RECOUNT, before, (path, key, number, page))
-    return step.applied()
+    return context.applied()
 
 
 def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
-    """The number of the nearest folder above a key, or of the key itself; 0: the setting `copies`.
+    """Return the number of copies set for `key` or its nearest folder, or 0 if the cluster setting applies.
 
-    Parts of an upload, `‛uploads/BUCKET~ID/00001`, have the number of the bucket.
+    The parts of a multipart upload, `‛uploads/BUCKET~ID/00001`, use the number of their bucket.
     """
     if key.startswith(UPLOADS):
         key = key.removeprefix(UPLOADS).partition("/")[0].rpartition("~")[0]
@@ -100,14 +103,14 @@ def copies_for(execute: Callable[[str, tuple[str]], Cursor], key: str) -> int:
     return 0
 
 
-def copies_now(step: Step, key: str) -> int:
-    """As `copies_for`, for what is stored under this key in this entry."""
-    return copies_for(step.rows.execute, key) if step.rows.counter(FOLDER_COPIES.name) else 0
+def copies_now(context: Step, key: str) -> int:
+    """Return the number of copies that applies to `key` at this log entry, or 0 for the cluster setting."""
+    return copies_for(context.rows.execute, key) if context.rows.counter(FOLDER_COPIES.name) else 0
 
 
-def count_page(step: Step, version_id: bytes, number: int, addresses: Sequence[bytes], copies: int) -> None:
-    """Count the references of a stored page for another number of copies; 0: for the setting."""
-    rows = step.rows
+def count_page(context: Step, version_id: bytes, number: int, addresses: Sequence[bytes], copies: int) -> None:
+    """Move the chunk references of manifest page `number` to the target `copies`; 0 means the cluster setting."""
+    rows = context.rows
     before = rows.get(PAGE_COPIES, version_id, number) if rows.counter(PAGE_COPIES.name) else None
     known = before[2] if before else 0
     if copies == known:
@@ -119,41 +122,41 @@ def count_page(step: Step, version_id: bytes, number: int, addresses: Sequence[b
                 row = rows.get(CHUNK_COPIES, address, each)
                 total = by + (row[2] if row else 0)
                 _write(rows, CHUNK_COPIES, row, (address, each, total) if total else None)
-        step.references.touched.add(bucket_of(address))
+        context.references.touched.add(bucket_of(address))
 
 
-def waited_for_fewer(step: Step, pages: Sequence[ManifestPage], copies: int) -> bool:
-    """Whether an earlier store of one of these chunks may have waited for fewer copies than one that wants `copies`.
+def waited_for_fewer(context: Step, pages: Sequence[ManifestPage], copies: int) -> bool:
+    """Return whether an earlier upload of a chunk in `pages` may have had a smaller write quorum than `copies` needs.
 
-    A store of N copies waits for ⌊N/2⌋ + 1.
+    The write quorum for N copies is ⌊N/2⌋ + 1.
     """
-    rows = step.rows
+    rows = context.rows
     if not rows.counter(FOLDER_COPIES.name) + rows.counter(CHUNK_COPIES.name):
         return False
     setting = rows.get(SETTING, "copies")
-    usual = setting[1] if setting else COPIES_DEFAULT
-    half = (copies or usual) // 2
-    if half > usual // 2:
+    default = setting[1] if setting else COPIES_DEFAULT
+    half = (copies or default) // 2
+    if half > default // 2:
         return True
     for page in pages:
         addresses = split_addresses(page.addresses)
-        question = f"SELECT 1 FROM chunk_copies WHERE address IN ({', '.join('?' * len(addresses))}) AND copies / 2 < ?"
-        if rows.execute(question, (*addresses, half)).fetchone():
+        query = f"SELECT 1 FROM chunk_copies WHERE address IN ({', '.join('?' * len(addresses))}) AND copies / 2 < ?"
+        if rows.execute(query, (*addresses, half)).fetchone():
             return True
     return False
 
 
-def check_version(step: Step, key: str, version_id: bytes, copies: int, pages: int) -> None:
-    """Have a version counted again whose first pages were stored for another number: it was changed meanwhile."""
-    if copies or step.rows.counter(PAGE_COPIES.name):
-        question = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"
-        found = step.rows.execute(question, (version_id,)).fetchall()
+def check_version(context: Step, key: str, version_id: bytes, copies: int, pages: int) -> None:
+    """Schedule a recount of `key` if its number of copies changed during the upload of this version."""
+    if copies or context.rows.counter(PAGE_COPIES.name):
+        query = "SELECT copies, count(*) FROM page_copies WHERE version_id = ? GROUP BY copies"
+        found = context.rows.execute(query, (version_id,)).fetchall()
         if found != ([(copies, pages)] if copies and pages else []):
-            count_again(step, key)
+            count_again(context, key)
 
 
 def _write(rows: Rows, table: Table, before: Row | None, after: Row | None) -> None:
-    """Replace a row and keep the number of rows; None: there is none."""
+    """Replace the row `before` with `after`, and update the table's row counter. None means no row."""
     if before is not None and after is not None:
         rows.replace(table, before, after)
     elif after is not None:
@@ -165,9 +168,9 @@ def _write(rows: Rows, table: Table, before: Row | None, after: Row | None) -> N
 
 
 def numbers(connection: Connection, default: int, where: str, values: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
-    """The copies that chunks need to which a folder with a number refers. `default`: the setting.
+    """Yield (address, target number of copies) for the chunks that are referenced from a folder with an override.
 
-    `where`: the condition for their addresses.
+    `default` is the cluster setting. `where` is an SQL condition on the address, with `values` as its parameters.
     """
     for address, copies, others in connection.execute(NUMBERS.format(where), tuple(values)):
         yield address, max(copies, default) if others else copies

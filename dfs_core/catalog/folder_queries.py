@@ -1,4 +1,4 @@
-"""Queries about whole folders: their sizes, and what changed in them between two moments."""
+"""Queries about whole folders: their sizes, and what changed in them between two points in time."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dfs_core.catalog.schema import IS_FOLDER, VERSION
 from dfs_core.db.connection import Connection
 from dfs_core.model.ids import UPLOADS
 
-BLOCK_KEYS = 20_000  # grouped at once: more take longer to sort
+BLOCK_KEYS = 20_000  # keys grouped per query; more would take longer to sort
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _NEWEST = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number) WHERE key = ?"
 
@@ -18,7 +18,7 @@ Row = tuple[Any, ...]
 
 
 class FolderSum(NamedTuple):
-    """The number and size of all files below a folder, whose name ends with a slash."""
+    """The number and total size of all files below a folder. The folder's name ends with a slash."""
 
     folder: str
     files: int
@@ -26,10 +26,10 @@ class FolderSum(NamedTuple):
 
 
 def sums(connection: Connection, prefix: str, after: str, keys: int, at_ms: int = 0) -> tuple[list[FolderSum], str]:
-    """The sums of the next `keys` keys behind `after` for each folder directly below `prefix`, and the last of these
-    keys (empty: no key follows).
+    """Add up about `keys` keys following `after`, grouped by the folders directly below `prefix`.
 
-    Files that are in none of these folders are counted under the name `prefix`.
+    Returns the totals and the last key read, which is empty if no key follows. Files directly in `prefix` are counted
+    under the name `prefix`.
     """
     found: dict[str, FolderSum] = {}
     while keys > 0:
@@ -50,20 +50,20 @@ def sums(connection: Connection, prefix: str, after: str, keys: int, at_ms: int 
 
 
 def hidden(connection: Connection) -> tuple[int, int]:
-    """The number and size of current keys that are no files of users: entries of folders and parts of uploads."""
+    """Return the number and size of current keys that are not user files: folder entries and multipart upload parts."""
     (folders,) = connection.execute(f"SELECT count(*) FROM current WHERE {IS_FOLDER}").fetchone()
     where, values = behind(UPLOADS, "")
-    question = f"SELECT count(*), coalesce(sum(size), 0) FROM current JOIN version USING (key, number) WHERE {where}"
-    parts, size = connection.execute(f"{question} AND NOT {IS_FOLDER}", values).fetchone()
+    query = f"SELECT count(*), coalesce(sum(size), 0) FROM current JOIN version USING (key, number) WHERE {where}"
+    parts, size = connection.execute(f"{query} AND NOT {IS_FOLDER}", values).fetchone()
     return folders + parts, size
 
 
 def changes(
     connection: Connection, prefix: str, after: str, from_ms: int, to_ms: int = 0
 ) -> Generator[tuple[Row | None, Row | None], None, None]:
-    """The newest rows at each of two moments, of the keys behind `after` that were stored or removed between them.
+    """Yield the newest row at `from_ms` and at `to_ms` for each key that was stored or removed between the two.
 
-    `to_ms` 0: the present.
+    Only keys that start with `prefix` and follow `after` are considered. A `to_ms` of 0 means now.
     """
     where, values = behind(prefix, after)
     until = f" AND stored_ms <= {to_ms:d}" if to_ms else ""

@@ -1,7 +1,8 @@
-"""Which rows a listing reads: the current version of each key or the one of an earlier moment, all keys or one level.
+"""Build the queries for key listings: of current versions or at a point in time, with or without a delimiter.
 
-On one level, keys with a delimiter after the prefix count as the folder that contains them. Each folder starts a new
-query after its last possible key, so it takes one index lookup, however many keys it contains.
+In a listing with a delimiter, keys that contain the delimiter after the prefix are rolled up into their folder, like
+S3's common prefixes. After each folder a new query starts beyond its last possible key, so a folder costs one index
+lookup, however many keys it contains.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ _SURROGATES = range(0xD800, 0xE000)
 
 
 def chosen(columns: str = _COLUMNS, *, at_ms: int = 0, removed: bool = False) -> str:
-    """A SELECT of one version of each key: the current one, or the newest that was stored until `at_ms`.
+    """Return an SQL SELECT of one version per key: the current one, or the newest stored up to `at_ms`.
 
-    A condition on `key` can follow. `removed`: the tombstones of removed keys instead. Versions and tombstones are
-    ordered by number, since the clocks of two nodes may differ.
+    The caller must append a condition on `key`. If `removed` is set, the tombstones of removed keys are selected
+    instead. Versions and tombstones are ordered by number, since the clocks of two nodes may differ.
     """
     if not at_ms and not removed:
         return f"SELECT {columns} FROM current JOIN version USING (key, number) WHERE "
@@ -34,18 +35,19 @@ def chosen(columns: str = _COLUMNS, *, at_ms: int = 0, removed: bool = False) ->
 
 
 def behind(prefix: str, after: str) -> tuple[str, tuple[str, ...]]:
-    """The condition for the keys behind `after` that start with `prefix`, and its values."""
+    """Return an SQL condition, with its parameters, for the keys that start with `prefix` and follow `after`."""
     compare, start = (">", after) if after >= prefix else (">=", prefix)
     end = key_behind(prefix)
     return (f"key {compare} ?", (start,)) if end is None else (f"key {compare} ? AND key < ?", (start, end))
 
 
 def rows_of_level(
-    connection: Connection, question: str, prefix: str, after: str, delimiter: str
+    connection: Connection, query: str, prefix: str, after: str, delimiter: str
 ) -> Generator[str | tuple[Any, ...], None, None]:
-    """The rows that `question` (`chosen`) finds behind `after`, and the names of folders, in the order of UTF-8 bytes.
+    """Yield the rows and folder names of a listing with a delimiter, following `after` in UTF-8 byte order.
 
-    A folder's name ends with the delimiter. If `after` is one, the folder is passed over.
+    `query` comes from `select_versions`. A folder's name ends with the delimiter. If `after` is a folder's name, the
+    whole folder is skipped.
     """
     end = key_behind(prefix)
     start: str | None = after if after >= prefix else prefix
@@ -54,9 +56,7 @@ def rows_of_level(
         start, compare = key_behind(after), ">="
     while start is not None:
         bound = (start,) if end is None else (start, end)
-        rows = connection.execute(
-            f"{question} key {compare} ?{'' if end is None else ' AND key < ?'} ORDER BY key", bound
-        )
+        rows = connection.execute(f"{query} key {compare} ?{'' if end is None else ' AND key < ?'} ORDER BY key", bound)
         start = None
         for row in rows:
             if folder := _folder(row[0], prefix, delimiter):
@@ -68,13 +68,16 @@ def rows_of_level(
 
 
 def _folder(key: str, prefix: str, delimiter: str) -> str:
-    """The part of `key` up to the first delimiter behind the prefix; empty if there is none."""
+    """Return `key` up to and including the first delimiter after the prefix, or "" if there is none."""
     at = key.find(delimiter, len(prefix)) if delimiter and key.startswith(prefix) else -1
     return key[: at + len(delimiter)] if at >= 0 else ""
 
 
 def key_behind(prefix: str) -> str | None:
-    """The first text behind all that start with `prefix`, in the order of UTF-8 bytes; None: there is none."""
+    """Return the smallest string that sorts after all strings starting with `prefix`, or None if there is none.
+
+    Strings are compared by their UTF-8 bytes.
+    """
     kept = prefix.rstrip(chr(sys.maxunicode))
     if not kept:
         return None
@@ -83,7 +86,7 @@ def key_behind(prefix: str) -> str | None:
 
 
 def silent_parts(connection: Connection, latest_ms: int, limit: int) -> list[str]:
-    """At most `limit` parts of uploads that have got no new part since log time `latest_ms`."""
+    """Return up to `limit` part keys of multipart uploads that have had no new part since log time `latest_ms`."""
     found: list[str] = []
     uploads = list(rows_of_level(connection, chosen(), UPLOADS, "", "/"))
     for upload in uploads:

@@ -1,20 +1,20 @@
-"""The replicated log on disk: entries, current term and vote.
+"""The Raft log on disk: its entries, the current term and the vote.
 
     entry          the entries, by index
-    term_start     the first index of each term, so that no start reads the whole log
-    hard_state     one row: the highest term seen and the vote in it
+    term_start     the first index of each term, so that startup need not read the whole log
+    hard_state     one row: the highest term seen, and the vote in that term
     seal           the hash of each entry
     cut            one row: the first index kept, the term of the entry before it, and the configuration there
-    lost           only after damage: from which term on the log is whole again, and who may have voted before
+    lost           only after damage: the term from which the log is complete again, and the possible voters before
 
-Raft relies on entries and votes being on disk, so every `save` is one synced transaction (WAL, `synchronous=FULL`).
-Callers gather entries into one `save`; after a crash either all or none of them are there.
+Raft requires entries and votes to be durable, so every `save` is one fsynced transaction (WAL, `synchronous=FULL`).
+Callers batch entries into one `save`; after a crash either all or none of them are present.
 
-**Damage.** `seal` has a hash of each entry, which is compared whenever the entry is read: the checksums of pages do not
-show that an older page has come back. `catalog.log_end` notices that the end of the log is missing.
+**Damage.** Each entry's hash in `seal` is verified whenever the entry is read, because page checksums do not detect a
+page that was rolled back to an older version. `catalog.log_end_marker` detects a missing end of the log.
 
-Unlike the tables of the catalog, `entry` is an ordinary SQLite table with rowids: entries are up to 4 MiB long, always
-appended, and not part of a digest. Reads use a connection of their own and never wait for a sync.
+Unlike the catalog's tables, `entry` is an ordinary SQLite table with rowids: entries are up to 4 MiB long, always
+appended, and not part of a digest. Reads use a separate connection and never wait for an fsync.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ _SEAL = 'CREATE TABLE seal ("index" INTEGER PRIMARY KEY, hash BLOB NOT NULL) STR
 SCHEMA = (
     'CREATE TABLE entry ("index" INTEGER PRIMARY KEY, term INTEGER NOT NULL, kind INTEGER NOT NULL, data BLOB NOT NULL)'
     " STRICT",
-    # Finds the newest configuration at the start without reading the log.
+    # Finds the newest configuration at startup without reading the log.
     f'CREATE INDEX entry_configuration ON entry ("index") WHERE kind = {CONFIGURATION}',
     "CREATE TABLE term_start (first_index INTEGER PRIMARY KEY, term INTEGER NOT NULL) STRICT",
     "CREATE TABLE hard_state (one INTEGER PRIMARY KEY CHECK (one = 1), term INTEGER NOT NULL, vote BLOB) STRICT",
@@ -73,22 +73,22 @@ SCHEMA = (
 )
 
 
-# Not in a new file: it is created when it is needed.
+# A new file lacks this table: it is created on demand.
 _LOST = (
     "CREATE TABLE IF NOT EXISTS lost"
     " (one INTEGER PRIMARY KEY CHECK (one = 1), whole_from INTEGER NOT NULL, voters BLOB NOT NULL) STRICT"
 )
 _COLUMNS = 'entry."index", term, kind, data'
-_CHECKED_BYTES = 4 * MIB  # read at once
+_CHECKED_BYTES = 4 * MIB  # bytes per read in `check`
 _SEALED, _SEAL_BYTES = struct.Struct(">QQB"), 16
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedLog:
-    """The state of the log at the start, as the Raft core needs it.
+    """The state of the log at startup, in the form that the Raft core needs.
 
-    `configurations` are (index, configuration), ascending: the one in force at the applied index and all later ones. A
-    new log has one at index 0: the founder's, or an empty one.
+    `configurations` are (index, configuration) pairs in ascending order: the one in force at the applied index, and all
+    later ones. A new log has one at index 0, which is empty except on the node that created the cluster.
     """
 
     hard_state: HardState
@@ -97,24 +97,25 @@ class LoadedLog:
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry; for an empty log, of the next one."""
+        """The index of the first entry or, if the log is empty, of the next entry to be appended."""
         return self.start.first_index
 
     @property
     def last_index(self) -> int:
-        """The index of the newest entry; `first_index` - 1 for an empty log."""
+        """The index of the newest entry, or `first_index` - 1 if the log is empty."""
         return self.start.last_index
 
 
 class LogStore:
-    """A node's log. All methods block and may be called from any thread; `save` from one at a time.
+    """A node's Raft log in SQLite.
 
-    StoreFull: the disk is full and nothing was written. StoreError: the file cannot be used.
+    All methods do blocking I/O and may be called from any thread, but `save` from only one at a time. They raise
+    StoreFull, without writing anything, if the disk is full, and StoreError if the file is unusable.
     """
 
     def __init__(self, path: Path | str) -> None:
         self._path = Path(path)
-        self._ends = [LogEnd(self._path.with_suffix(".end"))]
+        self._end_markers = [LogEnd(self._path.with_suffix(".end"))]
         is_new = not self._path.exists()
         self._writer = open_writable(
             self._path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=SCHEMA, synced=True
@@ -123,42 +124,42 @@ class LogStore:
         self._writing, self._reading = threading.Lock(), threading.Lock()
         with translated(self._path):
             if not self._writer.execute("SELECT 1 FROM sqlite_schema WHERE name = 'seal'").fetchall():
-                with transaction(self._writer):  # an older release has written it
+                with transaction(self._writer):  # the file is from an older release
                     self._writer.execute(_SEAL)
-                    self._seal(LogEntry(*row) for row in self._writer.execute(f"SELECT {_COLUMNS} FROM entry"))
-            self._begin_anew()
-        before = self._ends[0].read()
-        self.start = before.start if before is not None else 0  # the last start of the node here; 0: unknown
+                    self._write_hashes(LogEntry(*row) for row in self._writer.execute(f"SELECT {_COLUMNS} FROM entry"))
+            self._reload()
+        before = self._end_markers[0].read()
+        self.start = before.start if before is not None else 0  # the last incarnation to use this log; 0 if unknown
         reached = self.reached
         if before is not None and not is_new and reached.lacks(before):
             self.close()
             raise damaged(
                 self._path,
-                f"it ends at entry {reached.entry} in term {reached.term}, and has reached {before.entry} and"
-                f" {before.term} before",
+                f"it ends at entry {reached.entry} in term {reached.term}, but had already reached entry"
+                f" {before.entry} in term {before.term}",
             )
-        self.lost_term = before.term if before is not None and is_new else 0  # of a log that was here before
+        self.lost_term = before.term if before is not None and is_new else 0  # the last term of a previous, lost log
         if before is None:
-            self._note_synced(reached)
+            self._write_end_markers(reached)
 
     @property
     def reached(self) -> LogPosition:
-        """How far the log goes on disk."""
+        """The durable end of the log: its last index, term and vote."""
         return LogPosition(self._last_index, self.term, self._voted, self.start)
 
-    def _note_synced(self, reached: LogPosition) -> None:
-        for end in self._ends:
+    def _write_end_markers(self, reached: LogPosition) -> None:
+        for end in self._end_markers:
             end.write_synced(reached)
 
-    def _seal(self, entries: Iterable[LogEntry]) -> None:
+    def _write_hashes(self, entries: Iterable[LogEntry]) -> None:
         self._writer.executemany("INSERT INTO seal VALUES (?, ?)", ((each.index, hash_of(each)) for each in entries))
 
-    def _begin_anew(self) -> None:
-        """Load the log's limits and size from the file."""
+    def _reload(self) -> None:
+        """Load the log's bounds, term and size from the database."""
         self.first_index: int
-        self.before_term: int  # of the entry before the first one
+        self.before_term: int  # the term of the entry before the first one
         self.first_index, self.before_term = self._writer.execute("SELECT first_index, before_term FROM cut").fetchone()
-        self.term: int  # the highest that is durable
+        self.term: int  # the highest durable term
         self.term, vote = self._writer.execute("SELECT term, vote FROM hard_state").fetchone()
         self._voted = vote is not None
         self._whole_from, _ = _lost(self._writer)
@@ -170,13 +171,13 @@ class LogStore:
 
     @property
     def last_index(self) -> int:
-        """The index of the newest entry; `first_index` - 1 for an empty log."""
+        """The index of the newest entry, or `first_index` - 1 if the log is empty."""
         return self._last_index
 
     def found(self, configuration: Configuration) -> None:
-        """Set the configuration before the first entry, when a cluster is created. Idempotent.
+        """Set the initial Raft configuration when a cluster is created. Idempotent.
 
-        StoreError: the log has entries, or another configuration.
+        Raises StoreError if the log already has entries or a different configuration.
         """
         data = configuration.encode()
         with self._writing, translated(self._path), transaction(self._writer):
@@ -184,57 +185,62 @@ class LogStore:
             if found == data:
                 return
             if self._last_index != 0 or found != Configuration().encode():
-                raise StoreError(f"{self._path} is the log of a cluster already")
+                raise StoreError(f"{self._path} already belongs to a cluster")
             self._writer.execute("UPDATE cut SET configuration = ?", (data,))
 
     def begin_after_loss(
         self, place: SnapshotPlace, term: int, voters: Collection[bytes], entries: Sequence[LogEntry] = ()
     ) -> None:
-        """Start a new log after the catalog's last entry, in a `term` in which this node has acknowledged nothing.
+        """Start a replacement for a lost log, following the catalog's last applied entry (`place`).
 
-        `voters`: all that may have voted when the old log was lost. `entries`: those that follow, if any are known.
+        `term` must be a term in which this node has acknowledged nothing. `voters` are all nodes that may have been
+        voters when the old log was lost. `entries` are any salvaged entries that follow `place`.
         """
         with self._writing, translated(self._path):
             with transaction(self._writer):
-                self._begin_behind(place.index, place.term, place.configuration.encode())
+                self._start_after(place.index, place.term, place.configuration.encode())
                 self._writer.execute("UPDATE hard_state SET term = ?, vote = NULL", (term,))
-                self._lack_until(term, voters)
+                self._mark_incomplete(term, voters)
                 if entries:
                     self._replace_from(entries)
-            self._begin_anew()
-            self._note_synced(self.reached)
+            self._reload()
+            self._write_end_markers(self.reached)
 
     def doubt(self, voters: Collection[bytes], term: int) -> None:
-        """Votes and entries may be missing here. `term`: one that was reached.
+        """Record that this log may be missing votes and entries, and skip ahead to a term in which it cannot have any.
 
-        `voters`: all that may have them; nobody if it is only a suspicion.
+        `term` is a term that this node is known to have reached. `voters` are all nodes that may have the missing
+        entries; it is empty if the loss is only suspected.
         """
         with self._writing, translated(self._path):
             term = max(term, self.term) + TERMS_SKIPPED
             with transaction(self._writer):
                 self._writer.execute("UPDATE hard_state SET term = ?, vote = NULL", (term,))
-                self._lack_until(term, voters)
-            self._begin_anew()
-            self._note_synced(self.reached)
+                self._mark_incomplete(term, voters)
+            self._reload()
+            self._write_end_markers(self.reached)
 
-    def _lack_until(self, term: int, voters: Collection[bytes]) -> None:
-        """Runs in the caller's transaction."""
+    def _mark_incomplete(self, term: int, voters: Collection[bytes]) -> None:
+        """Record that the log is incomplete until it has an entry of `term`. Runs in the caller's transaction."""
         self._writer.execute(_LOST)
         self._writer.execute("INSERT OR REPLACE INTO lost VALUES (1, ?, ?)", (term, b"".join(sorted(voters))))
 
     def begin_start(self, number: int, also: Path) -> None:
-        """Note that this start of the node uses the log. `also`: another file that says how far it goes."""
+        """Record in the end marker that incarnation `number` of the node uses this log.
+
+        `also` is the path of a second end marker, which is kept up to date from now on.
+        """
         with self._writing:
             self.start = number
-            self._note_synced(self.reached)
+            self._write_end_markers(self.reached)
             with suppress(StoreError):
                 second = LogEnd(also)
                 before = second.read()
                 (second.write_synced if before and self.reached.lacks(before) else second.write)(self.reached)
-                self._ends.append(second)
+                self._end_markers.append(second)
 
     def is_whole(self) -> bool:
-        """Whether the log has everything that this node acknowledged (`HardState.whole_from`)."""
+        """Return whether the log contains everything that this node has acknowledged (see `HardState.whole_from`)."""
         if self._whole_from:
             with self._reading, translated(self._path):
                 (term,) = self._reader.execute("SELECT max(term) FROM term_start").fetchone()
@@ -243,9 +249,9 @@ class LogStore:
         return not self._whole_from
 
     def load(self, applied: int) -> LoadedLog:
-        """The state for the Raft core, given the log index that the catalog has applied.
+        """Return the log's state for the Raft core. `applied` is the log index that the catalog has applied.
 
-        FileDamaged: the catalog is ahead of the log, so the log has lost entries.
+        Raises FileDamaged if the log does not cover that index, which means that entries were lost.
         """
         with self._reading, translated(self._path), snapshot(self._reader):
             term, vote = self._reader.execute("SELECT term, vote FROM hard_state").fetchone()
@@ -256,7 +262,9 @@ class LogStore:
             terms = self._reader.execute("SELECT first_index, term FROM term_start ORDER BY first_index").fetchall()
             changes = [
                 (entry.index, entry.data)
-                for entry in self._sound(f'entry."index" IN (SELECT "index" FROM entry WHERE kind = {CONFIGURATION})')
+                for entry in self._verified_entries(
+                    f'entry."index" IN (SELECT "index" FROM entry WHERE kind = {CONFIGURATION})'
+                )
             ]
             whole_from, voters = _lost(self._reader)
         last_index = first_index - 1 if newest is None else newest
@@ -264,10 +272,10 @@ class LogStore:
             raise damaged(
                 self._path,
                 f"it holds entries {first_index} to {last_index}, but the catalog has applied {applied}:"
-                " this folder is not as it was left",
+                " files in the data directory were lost or replaced",
             )
         if term > max([before_term, *(each for _, each in terms)]) + TERM_JUMP_MAX:
-            raise damaged(self._path, f"term {term} cannot be")
+            raise damaged(self._path, f"its term {term} is impossibly high")
         history = [(first_index - 1, before), *changes]
         kept = [place for place, (index, _) in enumerate(history) if index <= applied][-1]
         return LoadedLog(
@@ -277,15 +285,15 @@ class LogStore:
         )
 
     def save(self, hard_state: HardState | None, entries: Sequence[LogEntry]) -> None:
-        """Write the hard state, unless it is None, and entries, in one synced transaction. Idempotent.
+        """Durably write `entries` and, unless it is None, the hard state, in one transaction. Idempotent.
 
-        `entries` are contiguous and replace everything from their first index on. ValueError: there would be a gap, or
-        they were compacted.
+        `entries` must be contiguous, and replace all stored entries from their first index on. Raises ValueError if
+        they would leave a gap, or begin in the part of the log that was compacted.
         """
         self._check(entries)
         with self._writing, translated(self._path):
             if entries and entries[-1].index < self._last_index:
-                self._note_synced(self.reached._replace(entry=entries[-1].index))
+                self._write_end_markers(self.reached._replace(entry=entries[-1].index))
             size_bytes = self.size_bytes
             with transaction(self._writer):
                 if hard_state is not None:
@@ -299,7 +307,7 @@ class LogStore:
             if hard_state is not None:
                 self.term, self._voted = hard_state.term, hard_state.vote is not None
                 self._whole_from = hard_state.whole_from
-            for end in self._ends:
+            for end in self._end_markers:
                 end.write(self.reached)
 
     def _check(self, entries: Sequence[LogEntry]) -> None:
@@ -309,7 +317,10 @@ class LogStore:
             raise ValueError("entries are not contiguous")
 
     def _replace_from(self, entries: Sequence[LogEntry]) -> int:
-        """Runs in the caller's transaction. Returns the growth of the log in bytes."""
+        """Write `entries`, replacing all from their first index on. Return by how many bytes the log grew.
+
+        Runs in the caller's transaction.
+        """
         first = entries[0].index
         grown = sum(entry.size_bytes for entry in entries)
         if first <= self._last_index:
@@ -327,7 +338,7 @@ class LogStore:
             "INSERT INTO entry VALUES (?, ?, ?, ?)",
             [(entry.index, entry.term, entry.kind, entry.data) for entry in entries],
         )
-        self._seal(entries)
+        self._write_hashes(entries)
         return grown
 
     def _size_of(self, where: str, index: int) -> int:
@@ -339,28 +350,28 @@ class LogStore:
     # -- compaction
 
     def tail_start(self, bytes_kept: int) -> int:
-        """The first index such that it and all later entries have at most `bytes_kept` bytes in total."""
-        start, room = self._last_index + 1, bytes_kept
+        """Return the first index of the longest tail of the log that fits in `bytes_kept` bytes."""
+        start, remaining = self._last_index + 1, bytes_kept
         with self._reading, translated(self._path):
             rows = self._reader.execute('SELECT "index", length(data) FROM entry ORDER BY "index" DESC')
             for index, data_bytes in rows:
-                room -= data_bytes + ENTRY_OVERHEAD_BYTES
-                if room < 0:
+                remaining -= data_bytes + ENTRY_OVERHEAD_BYTES
+                if remaining < 0:
                     break
                 start = index
             rows.close()
         return start
 
     def cut(self, index: int) -> None:
-        """Delete the entry at `index` and all earlier ones, but keep their newest configuration. Idempotent.
+        """Compact the log: delete all entries up to and including `index`, but keep their newest configuration.
 
-        ValueError: there is no such entry yet.
+        Idempotent. Raises ValueError if `index` is beyond the end of the log.
         """
         with self._writing, translated(self._path):
             if index < self.first_index:
                 return
             if index > self._last_index:
-                raise ValueError(f"the log ends at {self._last_index}, so it cannot be cut off at {index}")
+                raise ValueError(f"the log ends at {self._last_index}, so it cannot be compacted up to {index}")
             with transaction(self._writer):
                 (term,) = self._writer.execute('SELECT term FROM entry WHERE "index" = ?', (index,)).fetchone()
                 change = self._writer.execute(
@@ -368,13 +379,16 @@ class LogStore:
                     ' ORDER BY "index" DESC LIMIT 1',
                     (index,),
                 ).fetchone()
-                gone = self._begin_behind(index, term, change[0] if change else None)
+                deleted_bytes = self._start_after(index, term, change[0] if change else None)
             self.first_index, self.before_term = index + 1, term
-            self.size_bytes -= gone
+            self.size_bytes -= deleted_bytes
 
-    def _begin_behind(self, index: int, term: int, configuration: bytes | None) -> int:
-        """Runs in the caller's transaction. Returns the number of deleted bytes."""
-        gone = self._size_of('WHERE "index" <= ?', index)
+    def _start_after(self, index: int, term: int, configuration: bytes | None) -> int:
+        """Delete all entries up to `index`, so that the log starts after it. Return the number of bytes deleted.
+
+        Runs in the caller's transaction.
+        """
+        deleted_bytes = self._size_of('WHERE "index" <= ?', index)
         self._writer.execute('DELETE FROM entry WHERE "index" <= ?', (index,))
         self._writer.execute('DELETE FROM seal WHERE "index" <= ?', (index,))
         next_term = self._writer.execute('SELECT term FROM entry WHERE "index" = ?', (index + 1,)).fetchone()
@@ -384,15 +398,15 @@ class LogStore:
         self._writer.execute("UPDATE cut SET first_index = ?, before_term = ?", (index + 1, term))
         if configuration is not None:
             self._writer.execute("UPDATE cut SET configuration = ?", (configuration,))
-        return gone
+        return deleted_bytes
 
     def install(self, place: SnapshotPlace) -> None:
-        """Start the log after a snapshot that the catalog has on disk. Idempotent.
+        """Make the log start after a snapshot that is already durably installed in the catalog. Idempotent.
 
-        Later entries are kept if `keeps_tail` is set and the log contains the snapshot's last entry.
+        Later entries are kept if `place.keeps_tail` is set and the log contains the snapshot's last entry.
         """
         with self._writing, translated(self._path):
-            self._note_synced(self.reached._replace(entry=min(self._last_index, place.index)))
+            self._write_end_markers(self.reached._replace(entry=min(self._last_index, place.index)))
             with transaction(self._writer):
                 found = self._writer.execute('SELECT term FROM entry WHERE "index" = ?', (place.index,)).fetchone()
                 cut_here = self._writer.execute(
@@ -402,42 +416,45 @@ class LogStore:
                     self._writer.execute("DELETE FROM entry")
                     self._writer.execute("DELETE FROM seal")
                     self._writer.execute("DELETE FROM term_start")
-                # Without voters, the configuration has not changed since the cluster was created.
+                # No voters means that the configuration has not changed since the cluster was created.
                 voting = place.configuration.encode() if place.configuration.voters else None
-                self._begin_behind(place.index, place.term, voting)
-            self._begin_anew()
+                self._start_after(place.index, place.term, voting)
+            self._reload()
 
     def read(self, low: int, high: int, bytes_max: int) -> list[LogEntry]:
-        """The entries from `low` to `high` that fit in `bytes_max`, but at least one, contiguous.
+        """Return consecutive entries from `low` up to `high`: as many as fit in `bytes_max`, but at least one.
 
-        Empty if `low` is after the end or was truncated or compacted. FileDamaged: entries are missing.
+        Returns an empty list if entry `low` is beyond the end, or was truncated or compacted. Raises FileDamaged if an
+        entry is missing or corrupt.
         """
         entries: list[LogEntry] = []
-        room = bytes_max
+        remaining = bytes_max
         with self._reading, translated(self._path), snapshot(self._reader):
             if low < self._reader.execute("SELECT first_index FROM cut").fetchone()[0]:
                 return []
-            found = self._sound('entry."index" BETWEEN ? AND ?', (low, high))
+            found = self._verified_entries('entry."index" BETWEEN ? AND ?', (low, high))
             for entry in found:
                 if entry.index != low + len(entries):
-                    raise damaged(self._path, f"it lacks entry {low + len(entries)}")
-                room -= entry.size_bytes
-                if room < 0 and entries:
+                    raise damaged(self._path, f"entry {low + len(entries)} is missing")
+                remaining -= entry.size_bytes
+                if remaining < 0 and entries:
                     break
                 entries.append(entry)
             found.close()
         return entries
 
     def check(self) -> None:
-        """Read all pages and entries. FileDamaged, StoreError."""
+        """Verify all pages and entries. Raises FileDamaged if one is damaged, and StoreError if the file is
+        unusable.
+        """
         with closing(open_readonly(self._path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection:
             check_pages(connection, self._path)
         at = self.first_index
         while entries := self.read(at, self._last_index, _CHECKED_BYTES):
             at = entries[-1].index + 1
 
-    def _sound(self, where: str, values: Sequence[int] = ()) -> Generator[LogEntry]:
-        """These entries, in order. FileDamaged: one is not as it was written."""
+    def _verified_entries(self, where: str, values: Sequence[int] = ()) -> Generator[LogEntry]:
+        """Yield the entries that match the SQL condition `where`, in order. Raises FileDamaged if a hash is wrong."""
         rows = self._reader.execute(
             f'SELECT {_COLUMNS}, hash FROM entry LEFT JOIN seal USING ("index") WHERE {where} ORDER BY entry."index"',
             values,
@@ -445,7 +462,7 @@ class LogStore:
         for *row, seal in rows:
             entry = LogEntry(*row)
             if hash_of(entry) != seal:
-                raise damaged(self._path, f"entry {entry.index} is not as it was written")
+                raise damaged(self._path, f"entry {entry.index} does not match its checksum")
             yield entry
 
     def close(self) -> None:
@@ -453,18 +470,18 @@ class LogStore:
         with self._reading, self._writing, translated(self._path):
             self._reader.close()
             self._writer.close()
-            for end in self._ends:
+            for end in self._end_markers:
                 end.close()
 
 
 def hash_of(entry: LogEntry) -> bytes:
-    """What `seal` has for this entry."""
+    """Return the hash of an entry, as stored in the table `seal`."""
     hasher = blake3(_SEALED.pack(entry.index, entry.term, entry.kind))
     return hasher.update(entry.data).digest(_SEAL_BYTES)
 
 
 def _lost(connection: Connection) -> tuple[int, frozenset[bytes]]:
-    """`HardState.whole_from` and `LogStart.voters_before`; 0 and nobody for a log that was never damaged."""
+    """Return `HardState.whole_from` and `LogStart.voters_before`, which are 0 and empty if nothing was ever lost."""
     if connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'lost'").fetchone() is None:
         return 0, frozenset()
     whole_from, voters = connection.execute("SELECT whole_from, voters FROM lost").fetchone()

@@ -1,13 +1,13 @@
-"""A note of how far the log goes, in a small file beside it.
+"""The end marker: a small file next to the log that records how far the log has reached.
 
-SQLite cannot tell when the end of its write-ahead log is missing, or when an older copy of the file was put back. The
-log would then lack entries and votes that this node has confirmed. The note is written after each change of the log,
-but not synced, because it is useful even if a power cut makes it older than the log. Only a log that becomes shorter
-needs a synced note first: an older one would look like lost entries.
+SQLite cannot detect that the end of its write-ahead log is missing, or that the file was restored from an older backup.
+The log would then lack entries and votes that this node has acknowledged. The marker is written after each change to
+the log, but not fsynced: it is still useful if a power cut leaves it behind the log. Only before the log is truncated
+must it be fsynced, because a stale marker would then look like lost entries.
 
     entry 8 | term 8 | voted 1 | check 8 | start 8 | check 8
 
-Releases up to 0.7.0 know the first four only, and leave the others as they are.
+Releases up to 0.7.0 know only the first four fields, and leave the others unchanged.
 """
 
 from __future__ import annotations
@@ -27,55 +27,58 @@ from dfs_core.disk.safe_open import open_file
 
 _log = logging.getLogger(__name__)
 
-_NOTE, _START = struct.Struct(">QQB"), struct.Struct(">Q")
+_POSITION, _START = struct.Struct(">QQB"), struct.Struct(">Q")
 _CHECK_BYTES = 8
-_NOTE_BYTES = _NOTE.size + _CHECK_BYTES
-_BYTES = _NOTE_BYTES + _START.size + _CHECK_BYTES
+_POSITION_BYTES = _POSITION.size + _CHECK_BYTES
+_BYTES = _POSITION_BYTES + _START.size + _CHECK_BYTES
 
 
 class LogPosition(NamedTuple):
-    """The newest entry, the newest term, whether the node has voted in it, and the last start of the node."""
+    """The end of a log: its newest entry, its newest term, and whether the node voted in that term.
+
+    `start` is the node's last incarnation.
+    """
 
     entry: int
     term: int
     voted: bool
-    start: int = 0  # 0: unknown
+    start: int = 0  # 0 if unknown
 
     def lacks(self, other: LogPosition) -> bool:
-        """Whether a log that reaches this far has lost something of one that reached `other`."""
+        """Return whether a log at this position has lost an entry, term or vote compared to position `other`."""
         return self.entry < other.entry or (self.term, self.voted) < (other.term, other.voted)
 
 
 class LogEnd:
-    """The open note. All methods block; one caller at a time."""
+    """An open end marker file, which records how far the log has reached. Does blocking I/O; not thread-safe."""
 
     def __init__(self, path: Path) -> None:
-        """Open or create the file. StoreError."""
+        """Open or create the file. Raises StoreError on failure."""
         self._path = path
         with our_errors(path):
             self._file = open_file(path, os.O_RDWR | os.O_CREAT)
 
     def read(self) -> LogPosition | None:
-        """The last note; None if there is none, or it is damaged."""
+        """Return the recorded position, or None if the marker is empty or damaged."""
         try:
-            return _read(os.pread(self._file, _BYTES, 0))
-        except OSError as error:  # a bad sector: the next note is written over it
+            return _decode(os.pread(self._file, _BYTES, 0))
+        except OSError as error:  # a bad sector: the next write replaces it
             _log.warning("%s cannot be read (%s) and counts as damaged", self._path, error.strerror)
             return None
 
-    def write(self, reached: LogPosition) -> None:
-        """Replace the note. An error is ignored, since the log itself has been written."""
+    def write(self, position: LogPosition) -> None:
+        """Overwrite the marker without fsync. Errors are ignored, since the log itself has been written."""
         with contextlib.suppress(OSError):
-            self._write(reached)
+            self._write(position)
 
-    def write_synced(self, reached: LogPosition) -> None:
-        """Replace the note durably. StoreError."""
+    def write_synced(self, position: LogPosition) -> None:
+        """Overwrite the marker and fsync it. Raises StoreError on failure."""
         with our_errors(self._path):
-            self._write(reached)
+            self._write(position)
             fsync.sync_file(self._file)
 
-    def _write(self, reached: LogPosition) -> None:
-        parts = _NOTE.pack(*reached[:3]), _START.pack(reached.start)
+    def _write(self, position: LogPosition) -> None:
+        parts = _POSITION.pack(*position[:3]), _START.pack(position.start)
         os.pwrite(self._file, b"".join(part + blake3(part).digest(_CHECK_BYTES) for part in parts), 0)
 
     def close(self) -> None:
@@ -86,22 +89,22 @@ class LogEnd:
 
 
 def read_note(path: Path) -> LogPosition:
-    """The note in a file that need not exist; zeros if it says nothing."""
+    """Return the position in the end marker at `path`, or a zero position if it is missing, empty or damaged."""
     try:
-        return _read(content_of(path, _BYTES)) or LogPosition(0, 0, False)
+        return _decode(content_of(path, _BYTES)) or LogPosition(0, 0, False)
     except OSError:
         return LogPosition(0, 0, False)
 
 
-def _read(data: bytes) -> LogPosition | None:
-    note, start = _checked(data[:_NOTE_BYTES]), _checked(data[_NOTE_BYTES:])
-    if note is None:
+def _decode(data: bytes) -> LogPosition | None:
+    fields, start = _checked(data[:_POSITION_BYTES]), _checked(data[_POSITION_BYTES:])
+    if fields is None:
         return None
-    entry, term, voted = _NOTE.unpack(note)
+    entry, term, voted = _POSITION.unpack(fields)
     return LogPosition(entry, term, bool(voted), *(_START.unpack(start) if start is not None else ()))
 
 
 def _checked(data: bytes) -> bytes | None:
-    """The part before the check, if that is right."""
+    """Return `data` without its trailing checksum, or None if the checksum does not match."""
     part = data[:-_CHECK_BYTES]
     return part if part and blake3(part).digest(_CHECK_BYTES) == data[-_CHECK_BYTES:] else None

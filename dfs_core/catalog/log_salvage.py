@@ -1,7 +1,8 @@
-"""Reads the newest entries of a damaged log, for a node that votes alone: no other node has them.
+"""Salvage the newest entries from a damaged log. A sole voter needs this, since no other node has them.
 
-SQLite reads nothing behind a damaged part of a write-ahead log. Here all pages in it are put in their places, and what
-this leaves of the database is searched for entries. Each one proves itself by its hash, and must follow the one before.
+SQLite ignores everything after a damaged part of a write-ahead log. This module copies all pages of the write-ahead log
+into an in-memory image of the database, and searches the result for entries. Each entry must match its hash and
+directly follow the previous one.
 """
 
 from __future__ import annotations
@@ -18,32 +19,35 @@ from dfs_core.disk.safe_open import read_data
 from dfs_core.model.raft_types import LogEntry
 
 _PAGE_BYTES = 4096
-_NO_WAL, _SIZE_UNKNOWN = (slice(18, 20), b"\1\1"), (slice(92, 96), b"\0\0\0\0")  # in the header of a file
+_NO_WAL, _SIZE_UNKNOWN = (slice(18, 20), b"\1\1"), (slice(92, 96), b"\0\0\0\0")  # patches to the database header
 _ENTRY = 'SELECT entry."index", term, kind, data, hash FROM entry JOIN seal USING ("index") WHERE entry."index" = ?'
 
 
 def readable_entries(log: Path, wal: Path, index: int, term: int) -> list[LogEntry]:
-    """The entries behind the one with this index and term. OSError."""
+    """Return the intact, consecutive entries that follow the entry with this index and term. May raise OSError."""
     found: list[LogEntry] = []
-    for damaged_too in (False, True):  # a damaged page may still have an entry that its older version lacks
-        more = _entries(_joined(log, wal, damaged_too=damaged_too), index, term)
+    for include_damaged in (False, True):  # a damaged page may still hold an entry that its older version lacks
+        more = _entries(_merged_image(log, wal, include_damaged=include_damaged), index, term)
         found = max(found, more, key=len)
     return found
 
 
-def _joined(log: Path, wal: Path, *, damaged_too: bool) -> bytearray:
-    """The database with the pages of its write-ahead log."""
+def _merged_image(log: Path, wal: Path, *, include_damaged: bool) -> bytearray:
+    """Return an image of the database with the pages of its write-ahead log applied.
+
+    Pages with a wrong checksum are applied only if `include_damaged` is set.
+    """
     data = bytearray(read_data(log))
     if wal.exists():
         with closing(Wal(wal, _PAGE_BYTES, 0)) as frames:
             most = len(data) + frames.size
             for number, page in frames.pages():
                 start = (number - 1) * _PAGE_BYTES
-                if 0 <= start < most and (damaged_too or fits(page)):
+                if 0 <= start < most and (include_damaged or fits(page)):
                     data.extend(bytes(max(0, start - len(data))))
                     data[start : start + _PAGE_BYTES] = page
-    for place, value in (_NO_WAL, _SIZE_UNKNOWN):
-        data[place] = value
+    for span, value in (_NO_WAL, _SIZE_UNKNOWN):
+        data[span] = value
     return data
 
 

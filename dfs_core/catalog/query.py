@@ -1,8 +1,8 @@
-"""Read-only queries of the catalog, from any thread.
+"""Read-only catalog queries, callable from any thread.
 
-Each query borrows a connection, so queries run in parallel with each other and with the applier, whose open transaction
-they do not see. All statements of a query see the same state. Listings are index ranges: a page costs the same in a
-catalog of a thousand keys and of ten million.
+Each query borrows a connection from a pool, so queries run in parallel with each other and with the applier, whose open
+transaction they do not see. All statements of one query see the same state. Listings are index range scans: a page
+costs the same in a catalog of a thousand keys as in one of ten million.
 """
 
 from __future__ import annotations
@@ -37,24 +37,24 @@ from dfs_core.model.version_retention import Aged
 _COLUMNS = ", ".join(f"version.{name}" for name in VERSION.names)
 _WITH_HEAD = f"SELECT {_COLUMNS}, head.sealed FROM version LEFT JOIN head USING (number)"
 _NUMBER, _ID, _REMOVED = (VERSION.names.index(name) for name in ("number", "version_id", "removed"))
-_NUMBER_MAX = 2**63 - 1  # of a version: what a column holds
+_NUMBER_MAX = 2**63 - 1  # the largest version number that a column can hold
 _LOST = re.compile(f"({LOST_BEFORE}|{GIVEN_UP_BEFORE})([0-9]{{1,18}})")
-_AHEAD = 10**6  # no node is so many versions behind the others
-VERSION_MAX = 2**53 - 1  # that programs read exactly in JSON
-_PAGES_AT_ONCE = 16  # of a manifest: at most 3 MB
-_FORGOTTEN_AT_ONCE = 4096  # verdicts that one entry deletes, approximately
+_AHEAD = 10**6  # no node lags this many versions behind the others
+VERSION_MAX = 2**53 - 1  # the largest integer that all JSON parsers read exactly
+_PAGES_PER_READ = 16  # manifest pages per read: at most 3 MB
+_FORGET_BATCH = 4096  # roughly how many deletion records one log entry drops
 
 
 class CatalogReader:
-    """Reads a node's catalog. There may be several; close each.
+    """Read-only access to a node's catalog. Several readers may be open at a time; each must be closed.
 
-    All methods may be called from any thread and raise StoreError if the file cannot be read.
+    All methods may be called from any thread, and raise StoreError if the file cannot be read.
     """
 
     def __init__(self, path: Path | str) -> None:
-        """Open an existing catalog. StoreError: there is none, or it cannot be read."""
+        """Open an existing catalog. Raises StoreError if it is missing or cannot be read."""
         self._path = Path(path)
-        self._guard = threading.Lock()
+        self._lock = threading.Lock()
         self._closed = False
         self._checking: set[Connection] = set()
         self._idle: list[Connection] = [self._open()]
@@ -64,8 +64,8 @@ class CatalogReader:
 
     @contextmanager
     def _borrowed(self) -> Iterator[Connection]:
-        """A connection for one query, in a read transaction."""
-        with self._guard:
+        """Borrow a connection from the pool and yield it in a read transaction."""
+        with self._lock:
             if self._closed:
                 raise StoreError(f"the reader of {self._path} is closed")
             connection = self._idle.pop() if self._idle else None
@@ -75,7 +75,7 @@ class CatalogReader:
             with translated(self._path), snapshot(connection):
                 yield connection
         finally:
-            with self._guard:
+            with self._lock:
                 keep = not self._closed
                 if keep:
                     self._idle.append(connection)
@@ -83,20 +83,20 @@ class CatalogReader:
                 connection.close()
 
     def close(self) -> None:
-        """Close the file. Running queries finish first, except `check`."""
-        with self._guard:
+        """Close the reader. Running queries are allowed to finish, except `check`, which is interrupted."""
+        with self._lock:
             self._closed = True
             idle, self._idle = self._idle, []
         for connection in idle:
             connection.close()
         for connection in list(self._checking):
-            with suppress(StoreError), translated(self._path):  # it may have ended just now
+            with suppress(StoreError), translated(self._path):  # the check may have just finished
                 connection.interrupt()
 
     def check(self) -> None:
-        """Check all rows against the digest; takes seconds per million rows. FileDamaged.
+        """Verify all rows against the catalog's digest. Takes seconds per million rows.
 
-        StoreError: `close` was called.
+        Raises FileDamaged if they do not match, and StoreError if the reader is closed.
         """
         with self._borrowed() as connection:
             self._checking.add(connection)
@@ -110,13 +110,13 @@ class CatalogReader:
     # -- log position and cluster
 
     def applied(self) -> tuple[int, int]:
-        """Index and term of the newest applied entry; (0, 0) in an empty catalog."""
+        """Return the index and term of the newest applied log entry, or (0, 0) for an empty catalog."""
         with self._borrowed() as connection:
             index, term = connection.execute("SELECT log_index, term FROM applied").fetchone()
         return index, term
 
     def cluster(self) -> ClusterFacts | None:
-        """The cluster and its settings; None before it was created."""
+        """Return the cluster's identity and settings, or None if the cluster has not been created yet."""
         with self._borrowed() as connection:
             row = connection.execute("SELECT cluster, founder, log_index FROM cluster").fetchone()
             settings = {name: setting.default for name, setting in SETTINGS.items()}
@@ -128,12 +128,15 @@ class CatalogReader:
         return ClusterFacts(cluster, founder, founded_at, settings["copies"], settings["chunk_bytes"], settings, log_ms)
 
     def members(self) -> tuple[int, tuple[Member, ...]]:
-        """The member list by node id, removed members included (`Member.listed`), and the log index of its revision."""
+        """Return the log index of the layout's revision, and all members ordered by node id.
+
+        Removed members are included (see `Member.listed`).
+        """
         layout = self.layout()
         return layout.revision, layout.members
 
     def layout(self) -> Layout:
-        """The member list and the wanted copies."""
+        """Return the layout: the member list and the target number of copies."""
         with self._borrowed() as connection:
             revision = counter(connection, "layout")
             rows = connection.execute("SELECT * FROM member ORDER BY node").fetchall()
@@ -142,19 +145,22 @@ class CatalogReader:
             granted, presence = _granted(connection), _presence(connection)
         try:
             members = tuple(
-                _member(row, granted.get(row[0], _EVERYTHING), *presence.get(row[0], (0, False))) for row in rows
+                _member(row, granted.get(row[0], _UNRESTRICTED), *presence.get(row[0], (0, False))) for row in rows
             )
-        except InvalidInput as error:  # only valid ones were written
+        except InvalidInput as error:  # only valid members are ever written
             raise damaged(self._path, str(error)) from error
         return Layout(revision, members, copies[0] if copies else COPIES_DEFAULT, on_vaults)
 
     def level(self) -> int:
-        """The cluster's level (`model/layout.py`)."""
+        """Return the cluster's feature level (see `model/layout.py`)."""
         with self._borrowed() as connection:
             return counter(connection, "level")
 
     def lock(self, number: int) -> tuple[str, int, bool]:
-        """The mode of a version's lock, its end by the clock that set it, and whether it is held without an end."""
+        """Return the Object Lock of a version: its mode, its retain-until time, and whether it has a legal hold.
+
+        The time is by the clock that set the lock. Returns ("", 0, False) if the version has no lock.
+        """
         with self._borrowed() as connection:
             if counter(connection, "level") < LOCKS_VERSIONS:
                 return "", 0, False
@@ -162,15 +168,15 @@ class CatalogReader:
         return (row[0], row[1], row[2] == 1) if row else ("", 0, False)
 
     def locked(self) -> frozenset[int]:
-        """The versions that may not be deleted yet."""
+        """Return the numbers of the versions that Object Lock currently protects from deletion."""
         with self._borrowed() as connection:
             if not counter(connection, "locked"):
                 return frozenset()
-            question = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
-            return frozenset(number for (number,) in connection.execute(question, (counter(connection, "log_ms"),)))
+            query = "SELECT number FROM locked WHERE hold = 1 OR ends_ms > ?"
+            return frozenset(number for (number,) in connection.execute(query, (counter(connection, "log_ms"),)))
 
     def access_keys(self, key_id: str = "") -> list[AccessFacts]:
-        """All access keys by name, or the one with this id."""
+        """Return all S3 access keys ordered by name or, if `key_id` is given, only the one with that id."""
         with self._borrowed() as connection:
             if counter(connection, "level") < SERVES_OBJECTS:
                 return []
@@ -187,7 +193,7 @@ class CatalogReader:
                 bucket,
                 epoch,
                 at_ms,
-                *granted.get(id_.encode(), _EVERYTHING),
+                *granted.get(id_.encode(), _UNRESTRICTED),
                 sealed=given.get(id_, b""),
             )
             for id_, name, read_only, bucket, epoch, at_ms in rows
@@ -196,7 +202,7 @@ class CatalogReader:
     # -- recovery
 
     def secret_epochs(self) -> list[SecretEpochFacts]:
-        """All secret epochs, the current one last."""
+        """Return all secret epochs, oldest first. The last one is current."""
         with self._borrowed() as connection:
             rows = connection.execute("SELECT * FROM secret_epoch ORDER BY number").fetchall()
         return [
@@ -204,35 +210,35 @@ class CatalogReader:
         ]
 
     def generation(self, at: int = _NUMBER_MAX) -> GenerationFacts:
-        """The newest generation of the log, as of log index `at`."""
-        question = "SELECT number, generation_id, lifted = 0 FROM generation WHERE log_index <= ? ORDER BY number DESC"
+        """Return the generation of the log that was current at log index `at`."""
+        query = "SELECT number, generation_id, lifted = 0 FROM generation WHERE log_index <= ? ORDER BY number DESC"
         with self._borrowed() as connection:
-            row = connection.execute(question, (at,)).fetchone()
+            row = connection.execute(query, (at,)).fetchone()
         return GenerationFacts(row[0], row[1], bool(row[2])) if row else GenerationFacts()
 
     def snapshots(self) -> list[KeptSnapshot]:
-        """The kept catalog snapshots, newest last."""
+        """Return the retained catalog snapshots, oldest first."""
         with self._borrowed() as connection:
             return [KeptSnapshot(*row) for row in connection.execute("SELECT * FROM snapshot ORDER BY number")]
 
     def newest_version(self, at: int = _NUMBER_MAX) -> int:
-        """The number of the newest version or tombstone that exists, as of log index `at`; 0 if there is none.
+        """Return the number of the newest existing version or tombstone as of log index `at`, or 0 if there is none.
 
-        If two results are equal, nothing was stored or removed in between.
+        If the results for two indexes are equal, nothing was stored or removed in between.
         """
-        question = "SELECT number FROM version WHERE log_index <= ? ORDER BY log_index DESC, number DESC LIMIT 1"
+        query = "SELECT number FROM version WHERE log_index <= ? ORDER BY log_index DESC, number DESC LIMIT 1"
         with self._borrowed() as connection:
-            row = connection.execute(question, (at,)).fetchone()
+            row = connection.execute(query, (at,)).fetchone()
         return row[0] if row else 0
 
     def stored_since(self, at: int) -> int:
-        """How many version numbers were given out after log index `at`."""
+        """Return how many version numbers were assigned after log index `at`, excluding the gaps left by recoveries."""
         newest, before = self.newest_version(), self.newest_version(at)
         jumps = (lost for lost in self.counts().lost if before < lost.first and lost.last < newest)
         return newest - before - sum(lost.last + 1 - lost.first for lost in jumps)
 
     def newest_stored_ms(self) -> int:
-        """When the newest version was stored, by its node's clock; 0 if there is none. Reads all versions."""
+        """Return when the newest version was stored, by the storing node's clock, or 0 if none. Scans all versions."""
         with self._borrowed() as connection:
             (newest,) = connection.execute("SELECT max(stored_ms) FROM version").fetchone()
         return newest or 0
@@ -240,85 +246,90 @@ class CatalogReader:
     # -- keys and versions
 
     def current(self, key: str) -> Version | None:
-        """The current version of a key, with its head, or None."""
+        """Return the current version of a key, including its head, or None if the key does not exist."""
         return self._version(f"{_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?", key)
 
     def currents(self, keys: Sequence[str]) -> list[Version | None]:
-        """As `current`, for several keys."""
-        question = f"{_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?"
+        """Return the current version of each key, including its head, or None for a key that does not exist."""
+        query = f"{_WITH_HEAD} JOIN current USING (key, number) WHERE key = ?"
         with self._borrowed() as connection:
-            rows = [connection.execute(question, (key,)).fetchone() for key in keys]
+            rows = [connection.execute(query, (key,)).fetchone() for key in keys]
         return [_as_version(row) if row else None for row in rows]
 
     def version(self, key: str, number: int) -> Version | None:
-        """A version or tombstone of a key, with its head; None if it does not exist or was deleted."""
+        """Return a version or tombstone of a key, including its head, or None if it never existed or was deleted."""
         return self._version(f"{_WITH_HEAD} WHERE key = ? AND number = ?", key, number)
 
     def versions(self, wanted: Iterable[tuple[str, int]]) -> list[Version | None]:
-        """As `version`, for many keys and numbers."""
-        question = f"{_WITH_HEAD} WHERE key = ? AND number = ?"
+        """Return the version or tombstone for each (key, number) pair, or None where it does not exist."""
+        query = f"{_WITH_HEAD} WHERE key = ? AND number = ?"
         with self._borrowed() as connection:
-            rows = [connection.execute(question, one).fetchone() for one in wanted]
+            rows = [connection.execute(query, one).fetchone() for one in wanted]
         return [_as_version(row) if row else None for row in rows]
 
     def stored_after(self, number: int, limit: int) -> Sequence[Version]:
-        """Up to `limit` versions and tombstones with greater numbers, in the order of the log."""
+        """Return up to `limit` versions and tombstones with numbers above `number`, in log order."""
         first = "SELECT number FROM version WHERE log_index >= ? ORDER BY log_index, number LIMIT 1"
         with self._borrowed() as connection:
             (applied,) = connection.execute("SELECT log_index FROM applied").fetchone()
-            begins = bisect_right(  # numbers grow with the log, and only its index finds them quickly
+            begins = bisect_right(  # numbers grow with the log index, and only that column is indexed
                 range(applied + 1),
                 number,
                 key=lambda index: (connection.execute(first, (index,)).fetchone() or (_NUMBER_MAX,))[0],
             )
-            question = f"{_WITH_HEAD} WHERE log_index >= ? AND number > ? ORDER BY log_index, number LIMIT ?"
-            rows = connection.execute(question, (begins - 1, number, limit)).fetchall()
+            query = f"{_WITH_HEAD} WHERE log_index >= ? AND number > ? ORDER BY log_index, number LIMIT ?"
+            rows = connection.execute(query, (begins - 1, number, limit)).fetchall()
         return [_as_version(row) for row in rows]
 
     def newest(self, key: str) -> Version | None:
-        """The newest version of a key, with its head; a tombstone if the key was removed; None without history."""
+        """Return a key's newest version with its head, a tombstone if it was removed, or None if it has no history."""
         return self._version(f"{_WITH_HEAD} WHERE key = ? ORDER BY number DESC LIMIT 1", key)
 
     def by_content(self, token: bytes) -> Version | None:
-        """The newest version with this content, with its head. Current versions are preferred."""
+        """Return the newest version with this content token, including its head, or None. Prefers current versions."""
         return self._version(
             f"{_WITH_HEAD} JOIN ({content_index.FIND}) USING (key, number) LEFT JOIN current USING (key, number)"
             " ORDER BY current.number IS NULL, version.number DESC LIMIT 1",
             token,
         )
 
-    def _version(self, question: str, *values: Any) -> Version | None:
+    def _version(self, query: str, *values: Any) -> Version | None:
         with self._borrowed() as connection:
-            row = connection.execute(question, values).fetchone()
+            row = connection.execute(query, values).fetchone()
         return _as_version(row) if row else None
 
     def history(self, key: str, limit: int, before: int = 0, *, heads: bool = False) -> list[Version]:
-        """At most `limit` versions of the key, newest first, tombstones included.
+        """Return up to `limit` versions and tombstones of a key, newest first.
 
-        With `before`, those with smaller numbers. Heads are included only if `heads` is set.
+        If `before` is given, only those with smaller numbers are returned. Heads are included only if `heads` is set.
         """
         rows = _WITH_HEAD if heads else f"SELECT {_COLUMNS} FROM version"
-        question = f"{rows} WHERE key = ? AND number < ? ORDER BY number DESC LIMIT ?"
+        query = f"{rows} WHERE key = ? AND number < ? ORDER BY number DESC LIMIT ?"
         with self._borrowed() as connection:
-            return [_as_version(row) for row in connection.execute(question, (key, before or _NUMBER_MAX, limit))]
+            return [_as_version(row) for row in connection.execute(query, (key, before or _NUMBER_MAX, limit))]
 
     def names(self, prefix: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[str]:
-        """At most `limit` current keys after `after` that start with `prefix`, sorted. `at_ms`: as for `list`."""
+        """Return up to `limit` existing keys that start with `prefix` and follow `after`, in order.
+
+        If `at_ms` is given, return the keys that existed at that time.
+        """
         where, values = behind(prefix, after)
-        question = chosen("key", at_ms=at_ms) if at_ms else "SELECT key FROM current WHERE "
+        query = chosen("key", at_ms=at_ms) if at_ms else "SELECT key FROM current WHERE "
         with self._borrowed() as connection:
-            rows = connection.execute(f"{question}{where} ORDER BY key LIMIT ?", (*values, limit))
+            rows = connection.execute(f"{query}{where} ORDER BY key LIMIT ?", (*values, limit))
             return [key for (key,) in rows]
 
     def remembered(self, prefix: str, after: str, limit: int) -> Sequence[str]:
-        """As `names`, including removed keys that still have a history."""
+        """Return up to `limit` keys that start with `prefix` and follow `after`, including removed ones with
+        history.
+        """
         where, values = behind(prefix, after)
-        question = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
+        query = f"SELECT DISTINCT key FROM version WHERE {where} ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
-            return [key for (key,) in connection.execute(question, (*values, limit))]
+            return [key for (key,) in connection.execute(query, (*values, limit))]
 
     def changed_ms(self, prefix: str) -> int:
-        """The log time of the newest version or removal below `prefix`; -1: there is none. Reads all of them."""
+        """Return the log time of the newest version or tombstone below `prefix`, or -1 if none. Scans all of them."""
         where, values = behind(prefix, "")
         with self._borrowed() as connection:
             (found,) = connection.execute(f"SELECT max(log_ms) FROM version WHERE {where}", values).fetchone()
@@ -336,44 +347,47 @@ class CatalogReader:
         removed: bool = False,
         at_ms: int = 0,
     ) -> Sequence[Version | str]:
-        """One level below `prefix`: at most `limit` current versions (or tombstones) and names of folders, sorted.
+        """Return up to `limit` current versions and folder names directly below `prefix`, following `after` in order.
 
-        `heads`, `known`, `at_ms`: as for `list`.
+        `heads`, `known`, `removed` and `at_ms` have the same meaning as in `list`.
         """
-        question = chosen(at_ms=at_ms, removed=removed)
+        query = chosen(at_ms=at_ms, removed=removed)
         with self._borrowed() as connection:
-            rows = rows_of_level(connection, question, prefix, after, delimiter)
+            rows = rows_of_level(connection, query, prefix, after, delimiter)
             with closing(rows):
                 found = [*islice(rows, limit)]
             sealed = _heads(connection, [row for row in found if not isinstance(row, str)], known) if heads else {}
         return [row if isinstance(row, str) else _as_version((*row, sealed.get(row[_NUMBER]))) for row in found]
 
     def find(self, text: str, after: str, limit: int, *, at_ms: int = 0) -> Sequence[Version]:
-        """The current versions of at most `limit` keys after `after` that contain `text`, sorted, without heads.
+        """Return the current versions, without heads, of up to `limit` keys that contain `text` and follow `after`.
 
-        ASCII letters match in either case. `at_ms`: as for `list`. Reads keys in order until it has found enough, so a
-        search without matches is the slowest. A trigram index would slow down every store and not help with short
-        texts.
+        ASCII letters match case-insensitively. If `at_ms` is given, the catalog is searched as of that time. Keys are
+        scanned in order until there are enough matches, so a search without matches is the slowest. A trigram index
+        would slow down every upload and would not help with short search texts.
         """
         pattern = "%" + text.replace("\\", "\\\\").replace("%", "\\%").replace("_", "\\_") + "%"
-        question = f"{chosen(at_ms=at_ms)}key > ? AND key LIKE ? ESCAPE '\\' ORDER BY key LIMIT ?"
+        query = f"{chosen(at_ms=at_ms)}key > ? AND key LIKE ? ESCAPE '\\' ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
-            return [_as_version(row) for row in connection.execute(question, (after, pattern, limit))]
+            return [_as_version(row) for row in connection.execute(query, (after, pattern, limit))]
 
     def folder_sums(
         self, prefix: str, after: str = "", keys: int = 200_000, *, at_ms: int = 0
     ) -> tuple[Sequence[FolderSum], str]:
-        """The sizes of folders (`folders.sums`), from about `keys` keys; two seconds for a million."""
+        """Return the file count and size of each folder directly below `prefix`, and the key to continue after.
+
+        One call reads about `keys` keys; a million take two seconds. The returned key is empty at the end.
+        """
         with self._borrowed() as connection:
             return sums(connection, prefix, after, keys, at_ms)
 
     def changes(
         self, prefix: str, after: str, limit: int, *, from_ms: int, to_ms: int = 0
     ) -> Sequence[tuple[Version | None, Version | None]]:
-        """The versions, with heads, of at most `limit` keys after `after` at two moments at which they differ.
+        """Return (old, new) versions, with heads, of up to `limit` keys that differ between `from_ms` and `to_ms`.
 
-        None: the key did not exist. `to_ms` 0: the present. Reads all versions behind `after` until it has found
-        enough.
+        A version is None if the key did not exist at that time. A `to_ms` of 0 means now. Scans all versions below
+        `prefix` following `after` until it has found enough.
         """
         found: list[tuple[Version | None, Version | None]] = []
         with self._borrowed() as connection, closing(changes(connection, prefix, after, from_ms, to_ms)) as rows:
@@ -386,19 +400,18 @@ class CatalogReader:
         return found
 
     def histories(self, after: str, rows: int) -> tuple[Sequence[tuple[str, Sequence[Aged]]], str]:
-        """The complete histories of the next keys after `after`, about `rows` versions, and the next `after` ("":
-        done).
+        """Return the complete histories of the keys following `after`, and the key to continue after ("" at the end).
 
-        Keys with a single version and no tombstone are omitted.
+        One call reads about `rows` versions. Keys with a single version and no tombstone are omitted.
         """
-        question = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
-        go_on = ""
+        query = "SELECT key, number, log_ms, removed FROM version WHERE key > ? ORDER BY key, number LIMIT ?"
+        next_after = ""
         with self._borrowed() as connection:
-            read = connection.execute(question, (after, rows)).fetchall()
+            read = connection.execute(query, (after, rows)).fetchall()
             if len(read) == rows:  # the last key may have more versions
                 last = read[-1][0]
                 whole = [row for row in read if row[0] != last]
-                go_on = whole[-1][0] if whole else last
+                next_after = whole[-1][0] if whole else last
                 read = (
                     whole
                     or connection.execute(
@@ -408,10 +421,10 @@ class CatalogReader:
         found: dict[str, list[Aged]] = {}
         for key, number, log_ms, removed in read:
             found.setdefault(key, []).append(Aged(number, log_ms, removed == 1))
-        return [(key, aged) for key, aged in found.items() if len(aged) > 1 or aged[0].removed], go_on
+        return [(key, aged) for key, aged in found.items() if len(aged) > 1 or aged[0].removed], next_after
 
     def counts(self) -> Counts:
-        """Totals of the catalog. Reads no keys but the hidden ones."""
+        """Return the catalog's totals. They come from counters; only hidden keys have to be scanned."""
         with self._borrowed() as connection:
             known: dict[str, int] = dict(connection.execute("SELECT name, value FROM counter"))
             hidden_keys, hidden_bytes = hidden(connection)
@@ -433,58 +446,61 @@ class CatalogReader:
         )
 
     def keeps_files(self) -> bool:
-        """Whether there is any version with content."""
+        """Return whether the catalog has any current key, or any older version that is not empty."""
         counts = self.counts()
         return counts.keys > 0 or counts.history_bytes > 0
 
     # -- manifests, references, uploads
 
     def pages(self, version_id: bytes, first: int = 1, limit: int = -1) -> list[ManifestPage]:
-        """At most `limit` manifest pages (-1: all) of a version or an upload, from page number `first` on.
+        """Return up to `limit` manifest pages (-1 for all) of a version or an upload, starting at page `first`.
 
-        A page takes up to 200 KB: request a few at a time for a very large file.
+        A page takes up to 200 KB, so request only a few at a time for a very large file.
         """
-        question = (
+        query = (
             "SELECT number, addresses, chunk_bytes, tail_bytes, sealed FROM page"
             " WHERE version_id = ? AND number >= ? ORDER BY number LIMIT ?"
         )
         with self._borrowed() as connection:
-            return [ManifestPage(*row) for row in connection.execute(question, (version_id, first, limit))]
+            return [ManifestPage(*row) for row in connection.execute(query, (version_id, first, limit))]
 
     def chunks_of(self, version_id: bytes) -> Iterator[tuple[bytes, int]]:
-        """The chunks of a version or an upload in order, with their encrypted sizes. Reads some pages at once."""
+        """Yield (address, encrypted size) for each chunk of a version or upload, reading a few pages at a time."""
         number = 1
-        while pages := self.pages(version_id, number, _PAGES_AT_ONCE):
+        while pages := self.pages(version_id, number, _PAGES_PER_READ):
             for page in pages:
                 yield from zip(split_addresses(page.addresses), page.sizes(), strict=True)
             number = pages[-1].number + 1
 
     def first_pages(self, version_ids: Iterable[bytes]) -> list[ManifestPage | None]:
-        """The first manifest page of each of these versions."""
-        question = (
+        """Return the first manifest page of each of these versions, or None for a version without pages."""
+        query = (
             "SELECT number, addresses, chunk_bytes, tail_bytes, sealed FROM page WHERE version_id = ? AND number = 1"
         )
         with self._borrowed() as connection:
-            rows = [connection.execute(question, (version_id,)).fetchone() for version_id in version_ids]
+            rows = [connection.execute(query, (version_id,)).fetchone() for version_id in version_ids]
         return [ManifestPage(*row) if row else None for row in rows]
 
     def references(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
-        """The number of references to each of these chunks, by versions and uploads."""
+        """Return the number of references to each of these chunks, from versions and uploads."""
         counts = dict.fromkeys(addresses, 0)
         with self._borrowed() as connection:
             return counts | by_address(connection, "SELECT address, count FROM reference", counts)
 
     def chunk_copies(self, first: bytes, last: bytes) -> dict[bytes, int]:
-        """How many copies the chunks from address `first` to `last` need; the setting for those that are left out."""
+        """Return the target number of copies of the chunks from address `first` to `last` that have a folder override.
+
+        Chunks that are not in the result use the cluster setting.
+        """
         with self._borrowed() as connection:
             return self._chunk_copies(connection, "BETWEEN ? AND ?", (first, last))
 
     def copies_of(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
-        """As `chunk_copies`, for these chunks."""
+        """Return the target number of copies of those of these chunks that have a folder override."""
         found: dict[bytes, int] = {}
         with self._borrowed() as connection:
-            for among, some in in_groups(addresses):
-                found |= self._chunk_copies(connection, among, some)
+            for among, batch in in_groups(addresses):
+                found |= self._chunk_copies(connection, among, batch)
         return found
 
     def _chunk_copies(self, connection: Connection, where: str, values: Iterable[bytes]) -> dict[bytes, int]:
@@ -494,21 +510,21 @@ class CatalogReader:
         return dict(copies.numbers(connection, row[0] if row else COPIES_DEFAULT, where, values))
 
     def copies_for(self, keys: Iterable[str]) -> list[int]:
-        """How many copies the chunks of each of these keys need, by its nearest folder; 0: the setting."""
+        """Return for each key the number of copies set for it or its nearest folder, or 0 for the cluster setting."""
         with self._borrowed() as connection:
             if not counter(connection, "folder_copies"):
                 return [0 for _ in keys]
             return [copies.copies_for(connection.execute, key) for key in keys]
 
     def folder_copies(self) -> dict[str, int]:
-        """The folders and keys with a number of copies of their own, in order."""
+        """Return the folders and keys that override the cluster's number of copies, with their numbers, in order."""
         with self._borrowed() as connection:
             if not counter(connection, "folder_copies"):
                 return {}
             return dict(connection.execute("SELECT path, copies FROM folder_copies ORDER BY path"))
 
     def with_one_copy(self, limit: int = 10) -> Sequence[str]:
-        """The first folders and keys that want a single copy."""
+        """Return the first `limit` folders and keys that are set to a single copy."""
         with self._borrowed() as connection:
             if not counter(connection, "folder_copies"):
                 return ()
@@ -516,59 +532,62 @@ class CatalogReader:
             return [path for (path,) in rows]
 
     def is_recounting(self) -> bool:
-        """Whether references wait to be counted for another number of copies."""
+        """Return whether chunk references are still being recounted after a folder's number of copies changed."""
         with self._borrowed() as connection:
             return counter(connection, "recount") > 0
 
     def known_chunks(self, addresses: Iterable[bytes]) -> set[bytes]:
-        """Those of these chunks that something refers to, or that wait since their last reference is gone."""
+        """Return those of these chunks that are referenced, or that are unreferenced but not yet condemned."""
         with self._borrowed() as connection:
             return set(by_address(connection, "SELECT address, count FROM reference", addresses))
 
     def referenced(self, first: bytes, last: bytes, limit: int) -> Sequence[tuple[bytes, int]]:
-        """At most `limit` referenced chunks from address `first` to `last`, with their sizes."""
-        question = "SELECT address, bytes FROM reference WHERE address BETWEEN ? AND ? AND count > 0 ORDER BY 1 LIMIT ?"
+        """Return (address, size) for up to `limit` referenced chunks from address `first` to `last`."""
+        query = "SELECT address, bytes FROM reference WHERE address BETWEEN ? AND ? AND count > 0 ORDER BY 1 LIMIT ?"
         with self._borrowed() as connection:
-            return connection.execute(question, (first, last, limit)).fetchall()
+            return connection.execute(query, (first, last, limit)).fetchall()
 
     def chunked(self, key: str, number: int, limit: int) -> Sequence[ChunkedVersion]:
-        """At most `limit` versions with chunks, after this one in the order of key and number."""
-        question = (
+        """Return up to `limit` versions that have chunks, following (`key`, `number`) in that order."""
+        query = (
             "SELECT key, number, version_id, size, chunks FROM version"
             " WHERE (key, number) > (?, ?) AND page_count > 0 ORDER BY key, number LIMIT ?"
         )
         with self._borrowed() as connection:
-            return [ChunkedVersion(*row) for row in connection.execute(question, (key, number, limit))]
+            return [ChunkedVersion(*row) for row in connection.execute(query, (key, number, limit))]
 
     def sample(self, limit: int) -> Sequence[tuple[bytes, int]]:
-        """A sample of referenced chunks, with their sizes: the first ones by address, since addresses are random."""
-        question = "SELECT address, bytes FROM reference WHERE count > 0 ORDER BY address LIMIT ?"
+        """Return (address, size) for a sample of referenced chunks: the first `limit`, since addresses are random."""
+        query = "SELECT address, bytes FROM reference WHERE count > 0 ORDER BY address LIMIT ?"
         with self._borrowed() as connection:
-            return connection.execute(question, (limit,)).fetchall()
+            return connection.execute(query, (limit,)).fetchall()
 
     def uploads(self) -> list[Upload]:
-        """The unfinished uploads, by version id."""
+        """Return the unfinished uploads, ordered by version id."""
         with self._borrowed() as connection:
             return [Upload(*row) for row in connection.execute("SELECT * FROM upload ORDER BY version_id")]
 
     def silent_parts(self, latest_ms: int, limit: int) -> list[str]:
-        """At most `limit` parts of uploads that have got no new part since log time `latest_ms`."""
+        """Return up to `limit` part keys of multipart uploads that have had no new part since log time `latest_ms`."""
         with self._borrowed() as connection:
             return silent_parts(connection, latest_ms, limit)
 
-    # -- chunks to delete
+    # -- garbage collection
 
     def unreferenced(self, limit: int) -> list[tuple[bytes, int, int]]:
-        """Unreferenced chunks: address, size, and the log time since when, oldest first."""
-        question = (
+        """Return up to `limit` unreferenced chunks, oldest first, as (address, size, unreferenced since log time)."""
+        query = (
             "SELECT address, bytes, unreferenced_ms FROM reference WHERE count = 0 AND unreferenced_ms >= 0"
             " ORDER BY unreferenced_ms, address LIMIT ?"
         )
         with self._borrowed() as connection:
-            return connection.execute(question, (limit,)).fetchall()
+            return connection.execute(query, (limit,)).fetchall()
 
     def verdict(self, after: int) -> Verdict:
-        """The oldest verdict after log index `after` that is in force; if there is none, an empty one."""
+        """Return the chunks condemned by the first log entry after index `after` that still has deletion records.
+
+        If there is no such entry, the result has no addresses.
+        """
         with self._borrowed() as connection:
             (index,) = connection.execute(
                 "SELECT min(log_index) FROM condemned WHERE log_index > ?", (after,)
@@ -579,28 +598,36 @@ class CatalogReader:
             return Verdict(index, tuple(address for (address,) in rows))
 
     def condemned(self, addresses: Iterable[bytes]) -> dict[bytes, int]:
-        """The condemned ones of these chunks, each with the log index of its verdict."""
+        """Return those of these chunks that are condemned, each with the log index of its deletion record."""
         with self._borrowed() as connection:
             return by_address(connection, "SELECT address, log_index FROM condemned", addresses)
 
     def forgettable(self, up_to: int) -> int:
-        """A horizon up to `up_to` that deletes a limited number of verdicts; 0 if there is none to delete."""
+        """Return a horizon for `Forget`, at most `up_to`, that drops a bounded number of deletion records.
+
+        Returns 0 if there are none to drop.
+        """
         with self._borrowed() as connection:
             rows = connection.execute(
                 "SELECT log_index FROM condemned WHERE log_index <= ? ORDER BY log_index LIMIT ?",
-                (up_to, _FORGOTTEN_AT_ONCE),
+                (up_to, _FORGET_BATCH),
             ).fetchall()
         return int(rows[-1][0]) if rows else 0
 
     def collectable(self, latest_ms: int) -> tuple[int, int]:
-        """The number and size of chunks that lost their last reference up to that log time. Reads each of them."""
-        question = "SELECT count(*), coalesce(sum(bytes), 0) FROM reference WHERE count = 0 AND unreferenced_ms <= ?"
+        """Return the number and size of chunks that have been unreferenced since log time `latest_ms` or earlier.
+
+        Scans all of those chunks.
+        """
+        query = "SELECT count(*), coalesce(sum(bytes), 0) FROM reference WHERE count = 0 AND unreferenced_ms <= ?"
         with self._borrowed() as connection:
-            chunks, size_bytes = connection.execute(question, (latest_ms,)).fetchone()
+            chunks, size_bytes = connection.execute(query, (latest_ms,)).fetchone()
         return chunks, size_bytes
 
     def pending(self, carried_out: int) -> Pending:
-        """The unreferenced chunks that still exist, if all verdicts up to `carried_out` are carried out."""
+        """Return the totals of chunks awaiting deletion, assuming that deletions up to log index `carried_out` are
+        done.
+        """
         with self._borrowed() as connection:
             condemned, condemned_bytes = connection.execute(
                 "SELECT count(*), coalesce(sum(bytes), 0) FROM condemned WHERE log_index > ?", (carried_out,)
@@ -620,11 +647,11 @@ class CatalogReader:
     # -- commands
 
     def outcome(self, command_id: bytes) -> Outcome | None:
-        """The outcome of a command; None if it was not applied yet, or long ago."""
+        """Return the outcome of a command, or None if it has not been applied yet or its outcome has expired."""
         with self._borrowed() as connection:
             return find_outcome(connection.execute, command_id)
 
-    # Last in the class: after it, `list` means this method to type checkers.
+    # This must be last in the class: after it, type checkers take `list` to mean this method.
     def list(
         self,
         prefix: str = "",
@@ -636,26 +663,28 @@ class CatalogReader:
         removed: bool = False,
         at_ms: int = 0,
     ) -> list[Version]:
-        """The current versions of at most `limit` keys after `after` that start with `prefix`, sorted by UTF-8 bytes.
+        """Return the current versions of up to `limit` keys that start with `prefix` and follow `after`.
 
-        To continue, pass the last key as `after`. Heads are included only if `heads` is set, and not of versions whose
-        ids are in `known`. `removed`: the tombstones of removed keys instead. `at_ms`: the versions that were current
-        at that moment, by the clocks of the nodes that stored them. Both read all versions behind `after` until they
-        have found enough.
+        Keys are sorted by their UTF-8 bytes. To continue, pass the last key as `after`. Heads are included only if
+        `heads` is set, and never for versions whose ids are in `known`.
+
+        If `removed` is set, return the tombstones of removed keys instead. If `at_ms` is given, return the versions
+        that were current at that time, by the clocks of the nodes that stored them. Both options scan all versions
+        following `after` until they have found enough.
         """
         where, values = behind(prefix, after)
-        question = f"{chosen(at_ms=at_ms, removed=removed)}{where} ORDER BY key LIMIT ?"
+        query = f"{chosen(at_ms=at_ms, removed=removed)}{where} ORDER BY key LIMIT ?"
         with self._borrowed() as connection:
-            rows = connection.execute(question, (*values, limit)).fetchall()
+            rows = connection.execute(query, (*values, limit)).fetchall()
             sealed = _heads(connection, rows, known) if heads else {}
         return [_as_version((*row, sealed.get(row[_NUMBER]))) for row in rows]
 
 
 def _heads(connection: Connection, rows: Iterable[tuple[Any, ...]], known: Container[bytes]) -> Mapping[int, bytes]:
-    """The heads of these versions by number, unless their ids are in `known`."""
+    """Return the sealed heads of these version rows by version number, skipping versions whose ids are in `known`."""
     found: dict[int, bytes] = {}
-    for among, some in in_groups(row[_NUMBER] for row in rows if row[_ID] not in known):
-        found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", some))
+    for among, batch in in_groups(row[_NUMBER] for row in rows if row[_ID] not in known):
+        found.update(connection.execute(f"SELECT number, sealed FROM head WHERE number {among}", batch))
     return found
 
 
@@ -698,16 +727,16 @@ def _member(row: tuple[Any, ...], granted: Granted, away_ms: int, witness: bool)
     )
 
 
-def by_address(connection: Connection, question: str, addresses: Iterable[bytes]) -> dict[bytes, int]:
-    """The results of `question`, a query for address and number, for these addresses."""
+def by_address(connection: Connection, query: str, addresses: Iterable[bytes]) -> dict[bytes, int]:
+    """Run `query`, which selects an address and an integer, for these addresses. Return the integers by address."""
     found: dict[bytes, int] = {}
-    for among, some in in_groups(addresses):
-        found.update(connection.execute(f"{question} WHERE address {among}", some))
+    for among, batch in in_groups(addresses):
+        found.update(connection.execute(f"{query} WHERE address {among}", batch))
     return found
 
 
 def counter(connection: Connection, name: str) -> int:
-    """The value of a counter; 0 if it has no row."""
+    """Return the value of a catalog counter, or 0 if it has no row."""
     row = connection.execute("SELECT value FROM counter WHERE name = ?", (name,)).fetchone()
     return int(row[0]) if row else 0
 
@@ -717,10 +746,10 @@ def counter(connection: Connection, name: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class ClusterFacts:
-    """The cluster and its settings; `settings` includes the defaults."""
+    """The cluster's identity and settings. `settings` includes those that have their default value."""
 
     id: bytes
-    founder: bytes  # node id
+    founder: bytes  # the id of the node that created the cluster
     founded_at: int  # log index
     copies: int
     chunk_bytes: int
@@ -729,11 +758,15 @@ class ClusterFacts:
 
 
 def _lost_versions(counters: Mapping[str, int]) -> tuple[VersionsLost, ...]:
-    """In order. Numbers far above the newest are of a restored cluster that was lost, too, before others met it."""
+    """Return the ranges of version numbers that were lost in recoveries, in order.
+
+    If there are any, a last range covers all numbers far above the newest. Those can only come from another restored
+    cluster that was also lost before other nodes contacted it.
+    """
     found = sorted(
-        VersionsLost(first, int(is_of[2]) - 1, first - 1 if is_of[1] == LOST_BEFORE else 0)
+        VersionsLost(first, int(match[2]) - 1, first - 1 if match[1] == LOST_BEFORE else 0)
         for name, first in counters.items()
-        if (is_of := _LOST.fullmatch(name))
+        if (match := _LOST.fullmatch(name))
     )
     if found:
         found.append(VersionsLost(counters.get("version", 0) + _AHEAD, VERSION_MAX, found[-1].kept))
@@ -742,34 +775,34 @@ def _lost_versions(counters: Mapping[str, int]) -> tuple[VersionsLost, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Counts:
-    """Totals, which are updated with each command."""
+    """The catalog's totals, which are updated by each command."""
 
-    keys: int  # with a current version
-    versions: int  # kept, tombstones included
-    logical_bytes: int  # of the current versions' files
-    chunks: int  # referenced ones, each counted once
-    chunk_bytes: int  # encrypted size of those, one copy of each
-    history_bytes: int  # of all versions' files
-    uploads: int  # unfinished ones
+    keys: int  # keys that have a current version
+    versions: int  # retained versions, including tombstones
+    logical_bytes: int  # file size of the current versions
+    chunks: int  # referenced chunks, each counted once
+    chunk_bytes: int  # their encrypted size, one copy of each
+    history_bytes: int  # file size of all versions
+    uploads: int  # unfinished uploads
     unreferenced: int  # chunks that lost their last reference
     unreferenced_bytes: int
     condemned: int  # chunks that may be deleted, and may still exist on some node
     condemned_bytes: int
-    hidden: int = 0  # keys that are no files: entries of folders, parts of uploads
+    hidden: int = 0  # keys that are not files: folder entries, and parts of multipart uploads
     hidden_bytes: int = 0
     lost: tuple[VersionsLost, ...] = ()
 
     @property
     def files(self) -> int:
-        """The number of files, as in a listing of all keys."""
+        """The number of files, which is the number of keys without the hidden ones."""
         return self.keys - self.hidden
 
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The chunks that the entry at `index` condemned and whose verdicts are in force, sorted by address.
+    """The chunks that the log entry at `index` condemned and that are still condemned, sorted by address.
 
-    Without addresses, `index` is that of the newest verdict.
+    If `addresses` is empty, `index` is the index of the newest entry that condemned any chunks.
     """
 
     index: int
@@ -778,7 +811,10 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class SecretEpochFacts:
-    """A secret epoch. `authority`: certificate of its recovery authority; `confirmed`: its sheet was printed."""
+    """A secret epoch, as recorded in the catalog.
+
+    `authority` is the certificate of its recovery authority. `confirmed` is set once its recovery sheet was printed.
+    """
 
     number: int
     hash: bytes
@@ -804,45 +840,48 @@ class KeptSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """Unreferenced chunks: those in their grace time, and condemned ones that may still exist."""
+    """Totals of the chunks awaiting deletion: those in their grace period, and condemned ones that may still exist."""
 
     unreferenced: int
     unreferenced_bytes: int  # one copy of each
-    oldest_ms: int  # log time since when the oldest waits; -1: there is none
+    oldest_ms: int  # the log time at which the oldest became unreferenced; -1 if there is none
     condemned: int
     condemned_bytes: int
 
 
 @dataclass(frozen=True, slots=True)
 class AccessFacts:
-    """An access key of object storage, without its secret."""
+    """An access key for the S3 gateway, without its plaintext secret."""
 
     access_key_id: str
     name: str
     read_only: bool
-    bucket: str  # empty: all
-    epoch: int  # of the cluster secret that its own is derived from
+    bucket: str  # empty for all buckets
+    epoch: int  # the secret epoch from which the key's secret is derived
     stored_ms: int
-    can: str = ""  # "add": it deletes nothing
-    prefix: str = ""  # with which all its objects begin
+    can: str = ""  # "add" if the key may not delete
+    prefix: str = ""  # the key is limited to objects with this prefix
     made_by: bytes = b""  # the operator who created it
-    sealed: bytes = b""  # its secret, if it comes from another service
+    sealed: bytes = b""  # its encrypted secret, if that was imported from another service
 
 
 class Granted(NamedTuple):
-    """The limits of an operator or an access key, and who created it."""
+    """The permissions of an operator or an access key, and the member that created it."""
 
     can: str
     prefix: str
     made_by: bytes
 
 
-_EVERYTHING = Granted("", "", b"")
+_UNRESTRICTED = Granted("", "", b"")
 
 
 @dataclass(frozen=True, slots=True)
 class GenerationFacts:
-    """A generation of the log; 0 unless a recovery was forced. While `held`, nothing is deleted."""
+    """A generation of the log. Each forced recovery starts a new one, and `number` is 0 if there was none.
+
+    While `held` is set, garbage collection is paused and nothing is deleted.
+    """
 
     number: int = 0
     generation_id: bytes = b""
@@ -862,7 +901,7 @@ class ChunkedVersion:
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """An unfinished store, with the log times of its start and of its last entry."""
+    """An unfinished upload, with the log times of its first and its latest entry."""
 
     version_id: bytes
     pages: int

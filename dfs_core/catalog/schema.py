@@ -1,8 +1,8 @@
-"""The tables of the catalog, and writing their rows and digest while log entries are applied.
+"""The catalog's tables, and the classes that write their rows and maintain the digest while entries are applied.
 
 All logical tables are STRICT (values have the column's type) and WITHOUT ROWID (there is no hidden row number, and text
-and bytes sort by their bytes), and no column is NULL. Two catalogs with the same content are thus equal row by row.
-docs/catalog.md describes each table. Secondary indexes are not part of the content.
+and blobs sort by their bytes), and no column is NULL. Two catalogs with the same content are therefore equal row by
+row. Secondary indexes are not part of the content. docs/catalog.md describes each table.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from dfs_core.model.layout import (
 
 MARKER = int.from_bytes(b"dfsC", "big")
 
-SCHEMA_VERSION = 1  # of a new catalog; each level of the cluster adds one
+SCHEMA_VERSION = 1  # of a new catalog; each feature level adds one
 
-NEWEST_VERSION = SCHEMA_VERSION + LEVEL  # that this program can read
+NEWEST_VERSION = SCHEMA_VERSION + LEVEL  # the newest schema version that this release can read
 
 PAGE_BYTES = 1024  # small, since most writes change one row in a random page
 
@@ -40,15 +40,15 @@ CHECKPOINT_PAGES = 64 * 1024  # 64 MiB of write-ahead log, so that pages which c
 
 
 def open_catalog(path: Path) -> Connection:
-    """Open an existing catalog read-only. StoreError: it is no catalog, or was written by a newer dfs."""
+    """Open an existing catalog read-only. Raises StoreError if the file is not a catalog, or is from a newer dfs."""
     return open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION, newest_version=NEWEST_VERSION)
 
 
 @dataclass(frozen=True)
 class Table:
-    """A logical table. The first `key` columns are its primary key.
+    """The definition of a logical table of the catalog. The first `key` columns are its primary key.
 
-    The last `wording` columns are messages for users. They may differ between releases, so the digest omits them.
+    The last `wording` columns hold messages for users. These may differ between releases, so the digest omits them.
     """
 
     name: str
@@ -58,7 +58,7 @@ class Table:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The columns' names, in order."""
+        """The column names, in order."""
         return tuple(name for name, _ in self.columns)
 
     @property
@@ -178,7 +178,7 @@ TABLES = (
     VOTING,
 )
 
-# By the level that creates them: a catalog below it has none of them.
+# Tables by the feature level that creates them. A catalog below that level does not have them.
 ADDED_TABLES = {
     SERVES_OBJECTS: (ACCESS,),
     LIMITS_RIGHTS: (GRANT,),
@@ -203,45 +203,47 @@ SCHEMA = (
     "INSERT INTO applied VALUES (1, 0, 0, zeroblob(32))",
 )
 
-# The condition for entries of folders, which are no files. The index has only these, so that counting them reads no
-# other keys. Catalogs of older releases lack it: it is created when the catalog is opened.
-# It must not compare `key` itself with a constant: SQLite would compile each query for a key again with each new value.
+# The SQL condition for folder entries, which are not files. The partial index contains only these, so that counting
+# them reads no other keys. Catalogs of older releases lack the index, so it is created when the catalog is opened.
+# The condition must not compare `key` itself with a constant: SQLite would then recompile every query by key for each
+# new value.
 IS_FOLDER = f"substr('/' || key, -{len(FOLDER_PART) + 1}) = '/{FOLDER_PART}'"
 FOLDER_INDEX = f"CREATE INDEX IF NOT EXISTS current_folder ON current (key) WHERE {IS_FOLDER}"
 
 
-# The names in `counter`. The second group contains totals of the other tables, which would be slow to count.
+# The names in the table `counter`. The second group holds totals of other tables, which would be slow to compute.
 COUNTERS = (
     "log_ms",  # log time
     "version",  # the newest version number
     "outcome",  # the newest outcome's ordinal
     "snapshot",  # the newest catalog snapshot's number
-    "layout",  # log index of the last change to the members or to the copies
-    "condemned_at",  # log index of the newest verdict
-    "horizon",  # verdicts up to this log index are deleted, so an older as_of is not accepted
-    "level",  # which rules all nodes follow (docs/catalog.md, Levels)
+    "layout",  # log index of the last change to the members or the number of copies
+    "condemned_at",  # log index of the newest deletion record
+    "horizon",  # deletion records up to this log index are dropped, so an older as_of is refused
+    "level",  # the feature level (docs/catalog.md, Levels)
     "vault_copies",  # how many copies of each chunk belong on vaults
     "locked",  # versions that have or had a lock
-    "folder_copies",  # rows of this table, and so for the next three
+    "folder_copies",  # the number of rows in this table; likewise for the next three
     "page_copies",
     "chunk_copies",
     "recount",
     #
-    "keys",  # with a current version
-    "versions",  # kept, tombstones included
-    "bytes",  # of the current versions' files
-    "history_bytes",  # of all kept versions' files
-    "uploads",  # unfinished ones
-    "chunks",  # referenced ones
-    "chunk_bytes",  # encrypted size of those, one copy of each
+    "keys",  # keys that have a current version
+    "versions",  # retained versions, including tombstones
+    "bytes",  # file size of the current versions
+    "history_bytes",  # file size of all retained versions
+    "uploads",  # unfinished uploads
+    "chunks",  # referenced chunks
+    "chunk_bytes",  # their encrypted size, one copy of each
     "unreferenced",  # chunks that lost their last reference
     "unreferenced_bytes",
-    "condemned",  # chunks with a verdict
+    "condemned",  # chunks with a deletion record
     "condemned_bytes",
 )
 
-# A counter with one of these names and a number N: versions from its value up to N, exclusively, were given out by an
-# earlier generation of the log and lost with it, or given up by the owner, who chose an older state.
+# A counter named by one of these prefixes and a number N marks a gap in the version numbers, from its value up to but
+# excluding N. An earlier generation of the log assigned those numbers, and they were either lost with it or discarded
+# when the owner chose to restore an older snapshot.
 LOST_BEFORE, GIVEN_UP_BEFORE = "lost before ", "given up before "
 
 
@@ -265,11 +267,12 @@ _UPDATE = {
 
 
 class Rows:
-    """Reads and writes rows of all tables except `reference` in the caller's transaction. After a rollback, create a
-    new object.
+    """Reads and writes catalog rows within the caller's transaction, keeping the digest up to date.
 
-    Counters are kept in memory and written once for each run of entries. A counter of zero has no row, so the file
-    depends only on the applied entries. `References` counts the references to chunks.
+    It covers all tables except `reference`, which `References` writes. After a rollback, create a new instance.
+
+    Counters are kept in memory and written once per transaction. A counter of zero has no row, so that the rows depend
+    only on the applied entries.
     """
 
     def __init__(self, connection: Connection) -> None:
@@ -285,31 +288,31 @@ class Rows:
 
     @property
     def digest(self) -> bytes:
-        """The digest of all logical rows, except counters that changed since `finish`."""
+        """The digest of all logical rows. Changes to counters are included only after `finish`."""
         return to_bytes(self._digest)
 
     def get(self, table: Table, *key: Any) -> Row | None:
-        """The row with this primary key."""
+        """Return the row with this primary key, or None."""
         row: Row | None = self.execute(_SELECT[table.name], key).fetchone()
         return row
 
     def insert(self, table: Table, row: Row) -> None:
-        """Add a row with a new key."""
+        """Insert a row whose primary key does not exist yet."""
         self.execute(_INSERT[table.name], row)
         self.digest_changed(row_number(table, row))
 
     def delete(self, table: Table, row: Row) -> None:
-        """Delete an existing row, given with all its columns."""
+        """Delete an existing row. `row` must have all its columns, since the digest depends on them."""
         self.execute(_DELETE[table.name], row[: table.key])
         self.digest_changed(-row_number(table, row))
 
     def replace(self, table: Table, old: Row, new: Row) -> None:
-        """Change an existing row; both have the same key."""
+        """Replace the existing row `old` with `new`, which must have the same primary key."""
         self.execute(_UPDATE[table.name], (*new[table.key :], *new[: table.key]))
         self.digest_changed(row_number(table, new) - row_number(table, old))
 
     def put(self, table: Table, row: Row) -> None:
-        """Insert a row, or replace the one with its key."""
+        """Insert a row, or replace the row with the same primary key."""
         old = self.get(table, *row[: table.key])
         if old is None:
             self.insert(table, row)
@@ -317,25 +320,24 @@ class Rows:
             self.replace(table, old, row)
 
     def digest_changed(self, by: int) -> None:
-        """Note the change of the digest by rows that `References` wrote."""
+        """Add `by` to the digest and count a write. `References` calls this for the rows that it writes itself."""
         self._digest = (self._digest + by) % MODULUS
         self.writes += 1
 
     def counter(self, name: str) -> int:
-        """The value of a counter."""
+        """Return the value of a counter, or 0 if it is not set."""
         return self._counters.get(name, 0)
 
     def count(self, name: str, by: int) -> int:
-        """Add `by` to a counter and return its value."""
+        """Add `by` to a counter and return the new value."""
         value = self._counters[name] = self._counters.get(name, 0) + by
         return value
 
     def set_counter(self, name: str, value: int) -> None:
-        """Set a counter."""
         self._counters[name] = value
 
     def finish(self, index: int, term: int) -> None:
-        """Write counters, digest and log position. To be called last in the transaction."""
+        """Write the counters, the digest and the log position. Call this last in the transaction."""
         for name, value in self._counters.items():
             before = self._written.get(name, 0)
             if value == before:
@@ -353,9 +355,9 @@ class Rows:
 
 # -- References
 #
-# Chunk addresses are random, so each changed row is on another page of the table. Changes are therefore gathered in
-# memory and written in address order at the end of the run, or when there are many.
-PENDING_MAX = 65_536  # rows gathered before they are written, about 20 MB
+# Chunk addresses are random, so each changed row is on a different database page. Changes are therefore buffered in
+# memory and written in address order at the end of the transaction, or when the buffer is full.
+PENDING_MAX = 65_536  # rows buffered before they are written, about 20 MB
 
 _DELETE_REFERENCE = f"DELETE FROM {REFERENCE.name} WHERE address = ?"
 
@@ -365,7 +367,7 @@ _Row = tuple[int, int, int]  # count, bytes, unreferenced_ms
 
 
 class References:
-    """Reference counts in the caller's transaction. Call `flush` before the commit.
+    """The reference counts of chunks, updated within the caller's transaction. Call `flush` before the commit.
 
     A chunk that loses its last reference keeps its row, with a count of zero and the log time, until it is condemned.
     """
@@ -374,11 +376,11 @@ class References:
         self._rows = rows
         self._stored: dict[bytes, _Row | None] = {}
         self._now: dict[bytes, _Row] = {}
-        self.touched: set[int] = set()  # buckets in which something was written
+        self.touched: set[int] = set()  # partitions whose references may have changed
 
     def add(self, addresses: Sequence[bytes], sizes_bytes: Iterable[int]) -> None:
-        """Add a reference to each; an address that occurs twice gets two."""
-        self._look_up(addresses)
+        """Add one reference to each chunk. An address that occurs twice gets two."""
+        self._load(addresses)
         now = self._now
         fresh = fresh_bytes = back = back_bytes = 0
         for address, size_bytes in zip(addresses, sizes_bytes, strict=True):
@@ -394,23 +396,26 @@ class References:
         self._count(fresh + back, fresh_bytes + back_bytes, -back, -back_bytes)
 
     def drop(self, addresses: Sequence[bytes], log_ms: int) -> list[bytes]:
-        """Remove a reference from each. Returns the chunks that lost their last one."""
-        self._look_up(addresses)
+        """Remove one reference from each chunk. Return the chunks that lost their last reference."""
+        self._load(addresses)
         now = self._now
-        gone: list[bytes] = []
+        unreferenced: list[bytes] = []
         gone_bytes = 0
         for address in addresses:
             count, size_bytes, _ = now[address]
             now[address] = (count - 1, size_bytes, log_ms if count == 1 else 0)
             if count == 1:
-                gone.append(address)
+                unreferenced.append(address)
                 gone_bytes += size_bytes
-        self._count(-len(gone), -gone_bytes, len(gone), gone_bytes)
-        return gone
+        self._count(-len(unreferenced), -gone_bytes, len(unreferenced), gone_bytes)
+        return unreferenced
 
     def take_out(self, addresses: Sequence[bytes]) -> dict[bytes, int | None]:
-        """Delete the rows of unreferenced chunks, and return these with their sizes (None: there was no row)."""
-        self._look_up(addresses)
+        """Delete the rows of those of these chunks that are unreferenced, and return their sizes by address.
+
+        The size is None for a chunk that had no row.
+        """
+        self._load(addresses)
         now = self._now
         taken: dict[bytes, int | None] = {}
         known = known_bytes = 0
@@ -433,22 +438,22 @@ class References:
         self._rows.count("unreferenced", unreferenced)
         self._rows.count("unreferenced_bytes", unreferenced_bytes)
 
-    def _look_up(self, addresses: Sequence[bytes]) -> None:
-        """Load the rows of these addresses."""
+    def _load(self, addresses: Sequence[bytes]) -> None:
+        """Load the rows of these addresses into the buffer, flushing it first if it would grow too large."""
         if len(self._stored) + len(addresses) > PENDING_MAX:
             self.flush()
         stored = self._stored
         unknown = {address for address in addresses if address not in stored}
         stored.update(dict.fromkeys(unknown))
-        for among, asked in in_groups(unknown):
-            found = self._rows.execute(f"SELECT * FROM {REFERENCE.name} WHERE address {among}", asked)
+        for among, batch in in_groups(unknown):
+            found = self._rows.execute(f"SELECT * FROM {REFERENCE.name} WHERE address {among}", batch)
             for address, count, size_bytes, unreferenced_ms in found:
                 stored[address] = self._now[address] = (count, size_bytes, unreferenced_ms)
 
     def flush(self) -> None:
-        """Write all changes and empty the memory."""
+        """Write all buffered changes to the database and empty the buffer."""
         changed: list[tuple[bytes, int, int, int]] = []
-        gone: list[tuple[bytes]] = []
+        deleted: list[tuple[bytes]] = []
         by = 0
         for address in sorted(self._stored):
             before, after = self._stored[address], self._now.get(address)
@@ -460,11 +465,11 @@ class References:
                 changed.append((address, *after))
                 by += reference_number(address, *after)
             else:
-                gone.append((address,))
+                deleted.append((address,))
         self.touched.update(bucket_of(address) for address in self._stored)
-        if changed or gone:
+        if changed or deleted:
             self._rows.executemany(_PUT_REFERENCE, changed)
-            self._rows.executemany(_DELETE_REFERENCE, gone)
+            self._rows.executemany(_DELETE_REFERENCE, deleted)
             self._rows.digest_changed(by)
         self._stored.clear()
         self._now.clear()
@@ -477,37 +482,37 @@ class References:
 #
 #     most rows       BLAKE3-256 of msgpack([table, column, …]), as a big-endian number
 #     reference rows  address × (count · 2^128 + bytes · 2^64 + unreferenced_ms): addresses are BLAKE3 digests already,
-#                     and hashing each change of these many rows would take most of the time
+#                     and hashing every change to so many rows would take most of the time
 #
-# The digest finds bugs and damaged disks. It does not protect against somebody who chooses the rows.
+# The digest detects bugs and disk damage. It does not protect against an attacker who can choose the rows.
 MODULUS = 2**256
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
 def row_number(table: Table, row: tuple[Any, ...]) -> int:
-    """The number that a row adds to the digest."""
+    """Return the number that a row contributes to the catalog's digest."""
     if table is REFERENCE:
         return reference_number(*row)
-    said = row[: len(row) - table.wording]
-    return int.from_bytes(blake3(_encode((table.name, *said))).digest(), "big")
+    hashed = row[: len(row) - table.wording]
+    return int.from_bytes(blake3(_encode((table.name, *hashed))).digest(), "big")
 
 
 def reference_number(address: bytes, count: int, size_bytes: int, unreferenced_ms: int) -> int:
-    """The number that a row of `reference` adds to the digest."""
+    """Return the number that a row of the table `reference` contributes to the catalog's digest."""
     return int.from_bytes(address, "big") * (count << 128 | size_bytes << 64 | unreferenced_ms)
 
 
 def to_bytes(digest: int) -> bytes:
-    """The digest as 32 bytes."""
+    """Return the digest as 32 big-endian bytes."""
     return (digest % MODULUS).to_bytes(32, "big")
 
 
 def logical_rows(connection: Connection) -> Iterator[tuple[Table, tuple[Any, ...]]]:
-    """All logical rows, by table and primary key."""
-    there = {name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
+    """Yield (table, row) for all logical rows of the catalog, ordered by table and primary key."""
+    existing = {name for (name,) in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
     for table in EVERY_TABLE:
-        if table.name not in there:  # the cluster's level has not created it
+        if table.name not in existing:  # it belongs to a higher feature level
             continue
         key = ", ".join(table.names[: table.key])
         for row in connection.execute(f"SELECT {', '.join(table.names)} FROM {table.name} ORDER BY {key}"):
@@ -515,15 +520,15 @@ def logical_rows(connection: Connection) -> Iterator[tuple[Table, tuple[Any, ...
 
 
 def recompute(connection: Connection) -> bytes:
-    """Compute the digest from all rows."""
+    """Compute the catalog's digest from scratch by reading all rows."""
     return to_bytes(sum(row_number(table, row) for table, row in logical_rows(connection)))
 
 
 def check_rows(connection: Connection, name: str) -> None:
-    """Check all pages and rows of the file. StoreError: it is damaged, or does not match its digest."""
-    (sound,) = connection.execute("PRAGMA quick_check(1)").fetchone()
-    if sound != "ok":
-        raise StoreError(f"{name} is damaged: {sound}")
+    """Verify all pages and rows of a catalog. Raises StoreError if it is damaged or does not match its digest."""
+    (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+    if result != "ok":
+        raise StoreError(f"{name} is damaged: {result}")
     (digest,) = connection.execute("SELECT digest FROM applied").fetchone()
     if recompute(connection) != digest:
-        raise StoreError(f"{name} does not hold what its digest says")
+        raise StoreError(f"{name} does not match its digest")

@@ -1,7 +1,7 @@
-"""The cluster settings: names, defaults and limits.
+"""The cluster settings: their names, defaults and limits.
 
-The catalog contains only settings that were changed. The limits `least` and `most` decide how log entries are applied,
-so they must never change. The limit for users, `sensible`, is checked before an entry is proposed and may change.
+The catalog stores only settings that were changed. The limits `least` and `most` affect how log entries are applied, so
+they must never change. The minimum for users, `sensible`, is checked before an entry is proposed and may change.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ _YEARS_MS = 3650 * _DAY_MS
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """An integer from `least` to `most`, inclusive."""
+    """The definition of an integer cluster setting, which ranges from `least` to `most` inclusive.
+
+    `means` is its description for users.
+    """
 
     default: int
     least: int
@@ -74,7 +77,10 @@ SETTINGS: Mapping[str, Setting] = {
 
 
 def refusal(name: str, value: int) -> str:
-    """Why the setting cannot have this value; empty if it can."""
+    """Return the reason why the setting cannot have this value, or "" if it can.
+
+    This check runs when a log entry is applied, and its text becomes part of the stored outcome.
+    """
     setting = SETTINGS.get(name)
     if setting is None:
         return f"there is no setting '{name[:40]}'; there are {', '.join(sorted(SETTINGS))}"
@@ -84,7 +90,7 @@ def refusal(name: str, value: int) -> str:
 
 
 def unwise(name: str, value: int) -> str:
-    """Why a user may not choose this value; empty if allowed."""
+    """Return the reason why a user may not choose this value for the setting, or "" if it is allowed."""
     setting = SETTINGS.get(name)
     if setting is None or (not refusal(name, value) and (value >= setting.sensible or value == 0)):
         return refusal(name, value)
@@ -92,14 +98,14 @@ def unwise(name: str, value: int) -> str:
 
 
 def smallest(setting: Setting) -> tuple[int, ...]:
-    """The lowest value that users may choose; two values if 0 is allowed, too."""
+    """Return the lowest value that users may choose for a setting, preceded by 0 if that is also allowed."""
     if setting.least == 0 and setting.sensible:
         return 0, setting.sensible
     return (max(setting.least, setting.sensible),)
 
 
 def amount(name: str, value: int) -> str:
-    """A setting's value, with a larger unit in brackets if it is a multiple of one."""
+    """Format a setting's value, adding it in a larger unit in parentheses if it is an exact multiple of one."""
     units: tuple[tuple[int, str], ...] = ()
     if name.endswith("_ms"):
         units = ((_DAY_MS, "d"), (_MINUTE_MS, "min"), (1000, "s"))
@@ -117,5 +123,5 @@ def _range(name: str) -> str:
 
 
 def _unit(name: str) -> str:
-    """The unit of a setting, with examples."""
+    """Return the unit of a duration setting with examples of its syntax, or "" for other settings."""
     return " milliseconds; days are written 3d, seconds 90s" if name.endswith("_ms") else ""

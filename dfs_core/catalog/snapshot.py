@@ -1,11 +1,11 @@
-"""Catalog snapshots: the whole catalog at one log index, in one file, to be sent to another node.
+"""Catalog snapshots: the whole catalog at one log index, in a single file that can be sent to another node.
 
-A snapshot is a SQLite file with the catalog's schema. It contains all tables, the log position (index,
-term) and the digest. It does not contain what a node stores for itself: identity, queues, fences and the log.
+A snapshot is a SQLite file with the catalog's schema. It contains all tables, the log position (index, term) and the
+digest. It does not contain a node's local state: its identity, queues, GC fence and log.
 
-Writing one does not block the applier or readers. Installing copies its pages into the open catalog in one transaction,
-so there is no intermediate state after a crash. A snapshot that does not match its digest is refused before anything is
-changed.
+Writing a snapshot blocks neither the applier nor readers. Installing one copies its pages into the open catalog in one
+transaction, so a crash leaves no intermediate state. A snapshot that does not match its digest is rejected before
+anything is changed.
 
 The last part of this module restarts a lost cluster from a snapshot.
 """
@@ -38,7 +38,7 @@ from dfs_core.model.raft_types import Configuration, HardState, LogEntry, Snapsh
 
 @dataclass(frozen=True, slots=True)
 class SnapshotFacts:
-    """A snapshot's log position, digest and size."""
+    """The log position, digest and file size of a catalog snapshot."""
 
     index: int
     term: int
@@ -47,10 +47,10 @@ class SnapshotFacts:
 
 
 def write_snapshot(catalog: Path, target: Path) -> SnapshotFacts:
-    """Write a snapshot of `catalog`, which may be in use, to `target`. On disk when this returns.
+    """Durably write a snapshot of `catalog`, which may be in use, to `target`.
 
-    An existing `target` is replaced. A crash may leave a partial file, so use a temporary name. StoreFull, StoreError:
-    nothing is left.
+    An existing `target` is replaced. A crash may leave a partial file, so use a temporary name. Raises StoreFull if the
+    disk is full and StoreError on other failures; `target` is then removed.
     """
     target.unlink(missing_ok=True)
     try:
@@ -63,48 +63,47 @@ def write_snapshot(catalog: Path, target: Path) -> SnapshotFacts:
 
 
 def snapshot_facts(path: Path) -> SnapshotFacts:
-    """Read a snapshot's position and digest, without checking its rows. StoreError: it is no snapshot."""
+    """Read a snapshot's position and digest without verifying its rows. Raises StoreError if it is not a snapshot."""
     with closing(open_catalog(path)) as connection:
-        return _facts(connection, path)
+        return _read_info(connection, path)
 
 
 def check_snapshot(path: Path) -> SnapshotFacts:
-    """As `snapshot_facts`, after checking all rows. The file gets checksums if it has none.
+    """Verify all rows of a snapshot, and return its position and digest. Adds page checksums if the file has none.
 
-    StoreError: it is damaged or does not match its digest.
+    Raises StoreError if it is damaged or does not match its digest.
     """
     try:
         add_checksums(path)
     except IntegrityError as error:
         raise StoreError(f"{path.name}: {error}") from error
     with closing(open_catalog(path)) as connection, translated(path), snapshot(connection):
-        facts = _facts(connection, path)
+        info = _read_info(connection, path)
         check_rows(connection, path.name)
-    return facts
+    return info
 
 
 def snapshot_place(path: Path) -> SnapshotPlace:
-    """A snapshot's log position and configuration, for the Raft core. StoreError."""
+    """Return a snapshot's log position and Raft configuration. Raises StoreError if it cannot be read."""
     with closing(open_catalog(path)) as connection, translated(path):
-        facts = _facts(connection, path)
+        info = _read_info(connection, path)
         voting = connection.execute("SELECT configuration, log_index FROM voting").fetchone()
     configuration, since = (Configuration.decode(voting[0]), voting[1]) if voting else (Configuration(), 0)
-    return SnapshotPlace(facts.index, facts.term, configuration, since)
+    return SnapshotPlace(info.index, info.term, configuration, since)
 
 
 def install_snapshot(source: Path, catalog: Path) -> SnapshotFacts:
-    """Replace the catalog of a node that is not running by the snapshot `source`, or create it.
+    """Atomically and durably replace or create the catalog of a stopped node from the snapshot `source`.
 
-    Atomic, and on disk when this returns. StoreError: the snapshot is damaged or older than the catalog; nothing was
-    changed.
+    Raises StoreError, without changing anything, if the snapshot is damaged or not newer than the catalog.
     """
-    facts = check_snapshot(source)
+    info = check_snapshot(source)
     with closing(Applier(catalog)) as applier:
         applier.install(source)
-    return facts
+    return info
 
 
-def _facts(connection: Connection, path: Path) -> SnapshotFacts:
+def _read_info(connection: Connection, path: Path) -> SnapshotFacts:
     with translated(path):
         index, term, digest = connection.execute("SELECT log_index, term, digest FROM applied").fetchone()
     return SnapshotFacts(index, term, digest, path.stat().st_size)
@@ -112,24 +111,25 @@ def _facts(connection: Connection, path: Path) -> SnapshotFacts:
 
 # -- Restarting a lost cluster
 #
-# The log entries after the snapshot are lost, but surviving vaults may know of their effects: later member lists and
-# verdicts. The new log therefore starts far above every index that a survivor can have seen, so that no index has two
-# meanings.
+# The log entries after the snapshot are lost, but surviving vaults may have seen their effects: later member lists and
+# deletion records. The new log therefore starts far above every index that a survivor can have seen, so that no index
+# has two meanings.
 #
-# Clients remember numbers of versions and take equal ones for equal contents, so these jump, too. Counters note which
-# ones were lost (`schema.LOST_BEFORE`). A part of the jump is random, because somebody may restore the same state twice
-# without any node that knows of the first time. Programs read JSON numbers up to 2^53 exactly: 900,000 jumps.
-GAP = 10**9  # more entries than a log can get in a day
+# Clients remember version numbers and assume that equal numbers mean equal content, so version numbers jump too.
+# Counters record which ones were lost (`schema.LOST_BEFORE`). Part of the jump is random, because the same snapshot may
+# be restored twice with no node that remembers the first time. JSON parsers read numbers up to 2^53 exactly, which
+# leaves enough for 900,000 jumps.
+GAP = 10**9  # more entries than a log can receive in a day
 VERSIONS_GAP = 10 * GAP
 
 
 def first_free_index(seen: int) -> int:
-    """The log index for the restored catalog: the next multiple of GAP above `seen`."""
+    """Return the log index for a restored catalog: the next multiple of GAP above `seen`, the highest known index."""
     return (seen // GAP + 1) * GAP
 
 
 def first_free_version(newest: int, begins: BeginGeneration) -> int:
-    """The first version number of a generation, above `newest` and all that earlier generations gave out."""
+    """Return the first version number of a new generation, above `newest` and all numbers of earlier generations."""
     jumps = max(begins.number, newest // VERSIONS_GAP + 1)
     return jumps * VERSIONS_GAP + int.from_bytes(begins.generation_id) % (VERSIONS_GAP - GAP)
 
@@ -137,10 +137,11 @@ def first_free_version(newest: int, begins: BeginGeneration) -> int:
 def move_catalog(
     catalog: Path, index: int, founder: bytes, begins: BeginGeneration, *, is_chosen: bool = False
 ) -> None:
-    """Prepare a catalog that is not in use for a log that `begins` after `index`, with `founder` as only voter.
+    """Prepare a restored catalog, which must not be in use, for a new log that starts after `index`.
 
-    `is_chosen`: the owner has given up later states. StoreError.
-    A snapshot of this catalog never lists the lost nodes as voters.
+    `begins` is the command that starts the new generation. `founder` becomes the only voter, so that a snapshot of this
+    catalog never lists the lost nodes as voters. `is_chosen` means that the owner deliberately discarded later
+    snapshots. Raises StoreError if the catalog cannot be written.
     """
     with (
         closing(
@@ -164,15 +165,16 @@ def move_catalog(
         rows.set_counter(f"{schema.GIVEN_UP_BEFORE if is_chosen else schema.LOST_BEFORE}{first}", newest + 1)
         rows.set_counter("version", first - 1)
         before = begins.number - 1
-        if before and rows.get(schema.GENERATION, before) is None:  # the restored state is older
+        if before and rows.get(schema.GENERATION, before) is None:  # the snapshot predates that generation
             rows.insert(schema.GENERATION, (before, bytes(16), 1, index))
         rows.finish(index, rows.applied_term)
 
 
 def begin_log(path: Path, *, index: int, term: int, founder: bytes, entries: Sequence[LogEntry]) -> None:
-    """Create a log that starts after `index` and `term`, with `founder` as only voter, and write `entries` to it.
+    """Create a log that starts after `index` and `term`, with `founder` as the only voter, and write `entries` to it.
 
-    `entries` have a later term, in which the founder has voted for itself. StoreError: there is a log already.
+    `entries` must have a later term, in which `founder` is recorded as having voted for itself. Raises StoreError if
+    the log cannot be created.
     """
     configuration = Configuration.of([founder])
     with (

@@ -1,8 +1,8 @@
-"""Catalogs that an attacker may have written: snapshots that are read without trusting who made them.
+"""Validate and inspect catalog snapshots that an attacker may have written.
 
-A SQLite file can contain triggers, views and expressions that run when it is queried, and pages that lead a reader in
-circles. `check_foreign` therefore accepts only the tables and indexes that dfs creates, word for word, and sound pages.
-The rows may still lie, but then they only name other files.
+A SQLite file can contain triggers, views and expressions that run when it is queried, and page links that form cycles.
+`check_untrusted` therefore accepts only the exact table and index definitions that dfs creates, and a valid page
+structure. The rows may still be false, but then they merely name other files.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from dfs_core.disk.errors import our_errors
 from dfs_core.errors import IntegrityError
 from dfs_core.model.ids import UPLOADS
 
-_OF_OLDER_PROGRAMS = "CREATE INDEX version_by_content ON version (content_token, number) WHERE removed = 0"
+_LEGACY_INDEX = "CREATE INDEX version_by_content ON version (content_token, number) WHERE removed = 0"
 _IS_FILE = f"NOT {IS_FOLDER} AND substr(key, 1, {len(UPLOADS)}) <> '{UPLOADS}'"
 
 
 class Totals(NamedTuple):
-    """The number and size of the current files in a catalog."""
+    """The number and total size of the current files in a catalog."""
 
     files: int
     bytes: int
 
 
 class Difference(NamedTuple):
-    """How many files a later catalog has more, has in another version, and lacks."""
+    """The numbers of files that were added, changed and removed between two catalogs."""
 
     added: int
     changed: int
@@ -44,24 +44,28 @@ class Difference(NamedTuple):
 
 
 def check_foreign(path: Path) -> None:
-    """Check a catalog, and prepare it for `CatalogReader`. Blocks. IntegrityError: dfs did not write it like this."""
+    """Validate an untrusted catalog file, and prepare it for `CatalogReader`. Does blocking I/O.
+
+    Raises IntegrityError if it is damaged or has a schema that dfs does not create.
+    """
     _check_statements(path)
     add_checksums(path)
     with _opened(path) as connection:
-        (sound,) = connection.execute("PRAGMA quick_check(1)").fetchone()
-        if sound != "ok":
-            raise IntegrityError(f"it is damaged: {sound}")
-    Applier(path).close()  # adds the indexes that older programs did not create
+        (result,) = connection.execute("PRAGMA quick_check(1)").fetchone()
+        if result != "ok":
+            raise IntegrityError(f"it is damaged: {result}")
+    Applier(path).close()  # adds the indexes that older releases did not create
 
 
 def add_checksums(path: Path) -> None:
-    """Give a catalog checksums that a node of an older release has written, which makes none. Blocks.
+    """Add page checksums to a catalog that an older release wrote without them. Does blocking I/O.
 
-    Its content must be proven in another way. IntegrityError: dfs did not write it like this. StoreError.
+    The new checksums prove nothing about the content, which the caller must verify separately. Raises IntegrityError if
+    the file has a schema that dfs does not create, and StoreError if it is unusable.
     """
     with translated(path), our_errors(path):
         if not page_checksums.MISSING and not page_checksums.were_written(path):
-            _check_statements(path)  # they will be run
+            _check_statements(path)  # rewriting the file will execute them
             page_checksums.renew(path)
 
 
@@ -74,11 +78,11 @@ def _check_statements(path: Path) -> None:
 
 @cache
 def _known_statements() -> frozenset[str]:
-    """What `sqlite_schema` says of every table and index that a released dfs has created."""
+    """Return the SQL text, as stored in `sqlite_schema`, of every table and index that any release of dfs creates."""
     with closing(apsw.Connection(":memory:")) as connection:
         for statement in (*SCHEMA, *(table.create for tables in ADDED_TABLES.values() for table in tables)):
             connection.execute(statement)
-        connection.execute(_OF_OLDER_PROGRAMS)
+        connection.execute(_LEGACY_INDEX)
         older = {sql for (sql,) in connection.execute("SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL")}
         connection.execute(FOLDER_INDEX)
         content_index.prepare(connection)
@@ -88,15 +92,15 @@ def _known_statements() -> frozenset[str]:
 
 
 def totals(path: Path) -> Totals:
-    """Count the files row by row. Blocks: a second or so for a million."""
+    """Count the current files and their size by scanning the rows. Blocks for about a second per million files."""
     with _opened(path) as connection:
-        question = f"SELECT count(*), total(size) FROM current JOIN version USING (key, number) WHERE {_IS_FILE}"
-        files, size = connection.execute(question).fetchone()
+        query = f"SELECT count(*), total(size) FROM current JOIN version USING (key, number) WHERE {_IS_FILE}"
+        files, size = connection.execute(query).fetchone()
     return Totals(files, int(size))
 
 
 def difference(before: Path, after: Path) -> Difference:
-    """Compare the versions of all files in two catalogs. Blocks, as `totals`."""
+    """Count the files that were added, changed and removed between two catalogs. Scans both; does blocking I/O."""
     with _opened(after) as connection:
         connection.execute("ATTACH ? AS earlier", (f"{before.absolute().as_uri()}?mode=ro",))
         common, same = connection.execute(
@@ -111,19 +115,22 @@ def difference(before: Path, after: Path) -> Difference:
 
 
 def has_given_up(path: Path, other: Path) -> bool:
-    """Whether the owner has chosen an older state than that in `other`, and later came to that in `path`. Blocks."""
+    """Return whether the catalog at `path` descends from a restore that deliberately discarded the state in `other`.
+
+    Does blocking I/O.
+    """
     with _opened(other) as connection:
         (newest,) = connection.execute("SELECT coalesce(max(value), 0) FROM counter WHERE name = 'version'").fetchone()
-    question = (
+    query = (
         "SELECT 1 FROM counter WHERE name GLOB ?1 || '*' AND value <= ?2"
         " AND ?2 < CAST(substr(name, length(?1) + 1) AS INTEGER)"
     )
     with _opened(path) as connection:
-        return connection.execute(question, (GIVEN_UP_BEFORE, newest)).fetchone() is not None
+        return connection.execute(query, (GIVEN_UP_BEFORE, newest)).fetchone() is not None
 
 
 def delete_catalog(path: Path) -> None:
-    """Delete a catalog that nobody uses, with its write-ahead log."""
+    """Delete a catalog that is not in use, together with its write-ahead log."""
     for suffix in ("", "-wal", "-shm"):
         path.with_name(path.name + suffix).unlink(missing_ok=True)
 

@@ -1,1 +1,1 @@
-"""A node's files on disk: chunks, identity and local state."""
+"""A node's files on disk: the chunk store and its backends, the node's identity, and its local state."""

@@ -1,13 +1,13 @@
-"""The interface of a chunk store, which every backend implements.
+"""The chunk store interface, which every backend implements.
 
-A chunk store maps addresses to encrypted chunks. Chunks are immutable and addressed by their hash, so there are no
+A chunk store maps addresses to encrypted chunks. Chunks are immutable and their address is their hash, so there are no
 updates, locks or transactions: a chunk exists completely or not at all.
 
-Backends verify content in the thread that reads or writes it, since hashing 1 MiB takes only about 0.15 ms. `put`
-refuses data that does not match its address, and `get` returns correct data or raises. Pass `verify=False` only for
+Backends verify a chunk in the thread that reads or writes it, since hashing 1 MiB takes only about 0.15 ms. `put`
+rejects data that does not match its address, and `get` returns correct data or raises. Pass `verify=False` only for
 data that was just hashed.
 
-`dfs_core.testing.store_contract` tests these promises; every backend runs it.
+`dfs_core.testing.store_contract` tests these guarantees, and every backend runs it.
 """
 
 from __future__ import annotations
@@ -26,166 +26,172 @@ from dfs_core.limits import RESERVE_BYTES_MIN, RESERVE_PERCENT, SEALED_BYTES_MAX
 from dfs_core.model.ids import Address, before_bucket
 
 Buffer = bytes | bytearray | memoryview
-Durability = Literal["durable", "relaxed"]  # relaxed: a power cut may undo changes of the last half minute
+Durability = Literal["durable", "relaxed"]  # relaxed: a power cut may undo the changes of the last half minute
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """How full a store is. Quarantined copies are not counted."""
+    """The used and free space of a chunk store. Quarantined copies are not counted."""
 
     chunks: int
     stored_bytes: int
     capacity_bytes: int
-    free_bytes: int  # space for new chunks, without the reserve
-    held_chunks: int = 0  # deleted, but still held for a time (`HoldingStore`); not counted above
+    free_bytes: int  # space for new chunks, excluding the reserve
+    held_chunks: int = 0  # deleted, but under a vault's deletion hold; not included in the counts above
     held_bytes: int = 0
-    disk: str = ""  # `mounts.disk_of`; empty: nobody else uses the space
-    disk_free_bytes: int = 0  # space for chunks on that disk, also beyond the capacity
+    disk: str = ""  # identifies the disk (`mounts.disk_of`); empty if the space is not shared
+    disk_free_bytes: int = 0  # space for chunks on that disk, ignoring the capacity
 
 
 class Count(NamedTuple):
-    """A number of chunks, and their size."""
+    """A number of chunks and their total size."""
 
     chunks: int
     stored_bytes: int
 
 
 class ChunkStore(Protocol):
-    """Chunks by address. Calls may run concurrently, also for the same address.
+    """Storage for chunks, keyed by address. Calls may run concurrently, even for the same address.
 
-    Every call may raise StoreError if the disk cannot be used (not mounted, not writable, failing). This says nothing
-    about the chunk.
+    Every call may raise StoreError if the disk is unusable (not mounted, not writable, failing). Such an error does not
+    mean that the chunk is missing or damaged.
     """
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
-        """Store a chunk. True: it is new. False: an intact copy existed.
+        """Store a chunk. Return True if it is new, or False if an intact copy already existed.
 
-        In both cases the chunk survives a power cut once this returns, unless the store was opened as relaxed. Readers
-        never see a partial chunk. Of several concurrent calls exactly one returns True. A damaged copy is moved to
-        quarantine and replaced. When cancelled, the call completes its work before it raises CancelledError. `data`
-        must not change until this returns or raises. ChunkCorrupt: `data` does not match `address` (with `verify`);
-        nothing was stored. StoreFull: this would use the reserve or exceed the capacity, or the disk is full; nothing
-        was stored. ValueError: `data` is larger than any encrypted chunk.
+        In both cases the chunk survives a power cut once this returns, unless durability is "relaxed". Readers never
+        see a partial chunk. Of several concurrent calls for a new chunk, exactly one returns True. A damaged copy is
+        quarantined and replaced. If cancelled, the call completes its work before it raises CancelledError. `data` must
+        not change until the call returns or raises.
+
+        Raises ChunkCorrupt if `verify` is set and `data` does not match `address`. Raises StoreFull if the chunk would
+        use the disk's reserve or exceed the capacity, or if the disk is full. Raises ValueError if `data` is larger
+        than any encrypted chunk. In these cases nothing is stored.
         """
         ...
 
     async def put_many(self, chunks: Sequence[tuple[Address, Buffer]], *, verify: bool = True) -> list[bool]:
-        """`put` for several chunks, which a backend may make durable together. Returns which are new, in their order.
+        """Store several chunks, which a backend may flush in one batch. Return for each chunk whether it is new.
 
-        The errors are those of `put`. After any error, also StoreFull, each of the chunks is either stored as after
-        `put` or not at all, and `which` tells: one that did not fit does not undo the others. Repeating the call is
-        harmless. Cancellation as for `put`. An address may occur twice; it is new at most once.
+        Errors and cancellation are as for `put`. After any error, including StoreFull, each chunk is either stored as
+        by `put` or not stored at all; call `which` to find out. A chunk that does not fit does not undo the others, and
+        the call is safe to repeat. If an address occurs twice, it is reported as new at most once.
         """
         return await _all(self.put(address, data, verify=verify) for address, data in chunks)
 
     async def put_unsynced(self, address: Address, data: Buffer) -> bool:
-        """As `put`, but the chunk is durable, and returned by `has` and `list`, only after `settle`. `get` finds it at
-        once.
+        """Store a chunk like `put`, but defer the fsync until `settle` is called.
 
-        Copies that nobody waits for can be synced later in this way. A backend may store them at once, as this default
-        does.
+        `get` finds the chunk immediately; `has` and `list` report it only after `settle`. This is for copies that no
+        upload waits for. A backend may make the chunk durable right away, as this default does.
         """
         return await self.put(address, data)
 
     async def settle(self, addresses: Sequence[Address]) -> None:
-        """Make chunks from `put_unsynced` durable. Other addresses are ignored. `close` settles all."""
+        """Make chunks written by `put_unsynced` durable, ignoring other addresses. `close` does this for all chunks."""
         return
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
-        """The chunk's bytes, checked against `address`. Safe to cancel.
+        """Return the chunk's bytes, verified against `address` if `verify` is set. Safe to cancel.
 
-        ChunkNotFound: this store has no copy.
-        ChunkCorrupt: the copy is damaged, too large or unreadable; call `quarantine` and get another copy.
+        Raises ChunkNotFound if there is no copy. Raises ChunkCorrupt if the copy is damaged, too large or unreadable;
+        the caller should then call `quarantine` and fetch another copy.
         """
         ...
 
     async def get_range(self, address: Address, start: int, length: int) -> bytes:
-        """Up to `length` bytes from offset `start`. **Not verified**: the caller must check the complete chunk.
+        """Return up to `length` bytes of a chunk, starting at offset `start`. Safe to cancel.
 
-        ChunkNotFound as for `get`. Safe to cancel. This default reads the complete chunk.
+        The bytes are **not verified**: the caller must verify the complete chunk. Raises ChunkNotFound if there is no
+        copy. This default reads the complete chunk.
         """
         if start < 0 or length < 0:
-            raise ValueError(f"a range starts and extends at or above 0, got {start} and {length}")
+            raise ValueError(f"start and length must be at or above 0, got {start} and {length}")
         return (await self.get(address, verify=False))[start : start + length]
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
-        """Small chunks, **not verified**: the caller must check each one. None: call `get` for this one.
+        """Read several small chunks in one call, up to `size_max` bytes in total. Safe to cancel.
 
-        Reads at most `size_max` bytes in all, and leaves out chunks that do not fit.
-
-        None says nothing about a chunk: it may be large, damaged or missing, or the backend may read each one alone, as
-        this default does. Safe to cancel.
+        The chunks are **not verified**: the caller must verify each one. The result has None for each chunk that was
+        not read; call `get` for those. Such a chunk may be large, damaged, missing or beyond `size_max`, or the backend
+        may not support batched reads, as in this default.
         """
         return [None] * len(addresses)
 
     async def recall(self, address: Address) -> bytes:
-        """The bytes of a chunk that was deleted and is still held, checked. Only a vault holds any (`HoldingStore`).
+        """Return the verified bytes of a deleted chunk that is still under a deletion hold.
 
-        ChunkNotFound: it is not held. ChunkCorrupt.
+        Only vaults have a deletion hold (`DeletionHoldStore`). Raises ChunkNotFound if the chunk is not held, and
+        ChunkCorrupt if it is damaged.
         """
         raise ChunkNotFound(str(address), "this node has no copy")
 
     async def list_held(self, after: bytes, limit: int) -> Sequence[Address]:
-        """Up to `limit` of the chunks that `recall` finds, in address order. `after`: as bytes; empty to begin."""
+        """Return up to `limit` addresses of chunks under a deletion hold, in address order.
+
+        `after` is the digest of the last address on the previous page, or empty for the first page.
+        """
         return []
 
     async def has(self, address: Address) -> bool:
-        """Whether there is a durable copy. Does not read its content. Safe to cancel."""
+        """Return whether there is a durable copy of the chunk, without reading its content. Safe to cancel."""
         ...
 
     async def which(self, addresses: Sequence[Address]) -> list[bool]:
-        """`has` for each of `addresses`, in their order, in one call."""
+        """Return for each of `addresses` whether there is a durable copy. This is the batched form of `has`."""
         ...
 
     async def which_here(self, addresses: Sequence[Address]) -> list[bool]:
-        """As `which`, but with the chunks that `recall` finds."""
+        """Return for each of `addresses` whether there is a copy, counting chunks under a deletion hold as present."""
         return await self.which(addresses)
 
     async def which_packed(self, addresses: Sequence[Address]) -> list[bool]:
-        """Which of these chunks `list_packed` lists."""
+        """Return for each of `addresses` whether the chunk is stored in a pack, and so appears in `list_packed`."""
         return [False] * len(addresses)
 
     async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
-        """Up to `limit` chunks that share files, in their order on disk: position, address and size in bytes.
+        """Return (position, address, size in bytes) for up to `limit` chunks stored in packs, in their order on disk.
 
-        Reading all of them in this order is faster than by address. `after`: the last position; empty to begin.
-        Positions are evenly distributed. Chunks that are stored or moved meanwhile may be missing or occur twice. A
-        backend without such chunks returns nothing, as this default does.
+        Reading all chunks in this order is faster than reading them in address order. `after` is the last position of
+        the previous page, or empty for the first page. Positions are evenly distributed. Chunks that are stored or
+        moved during the listing may be missing or appear twice. A backend without packs returns nothing, as this
+        default does.
         """
         return []
 
     async def delete(self, address: Address) -> bool:
-        """Delete a chunk. True: it existed. False: there is none, or only its own file cannot be deleted; it stays.
+        """Delete a chunk. Return False if there is no copy, or if this particular file cannot be deleted and stays.
 
-        A deleted chunk does not reappear after a power cut. Works on a full disk. Cancellation as for `put`.
+        A deleted chunk does not reappear after a power cut. Works on a full disk. Cancellation is as for `put`.
         """
         ...
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
-        """`delete` for several chunks, which a backend may make durable together. Returns which ones existed.
+        """Delete several chunks, which a backend may flush in one batch. Return for each chunk whether it existed.
 
-        After an error, any of them may be deleted. Cancellation as for `put`.
+        After an error, any subset of the chunks may have been deleted. Cancellation is as for `put`.
         """
         return await _all(self.delete(address) for address in addresses)
 
     async def quarantine(self, address: Address) -> bool:
-        """Move a damaged copy out of the way, so that a good one can be stored. True: it was moved.
+        """Move a damaged copy to quarantine, so that an intact one can be stored. Return whether it was moved.
 
-        The copy is read again first, and an intact one stays: another task may have replaced it. Durable; cancellation
-        as for `put`. Quarantined copies are never deleted, since one may be the last copy.
+        The copy is verified again first and stays if it is intact, since another task may have replaced it. The move is
+        durable, and cancellation is as for `put`. Quarantined copies are never deleted, since one may be the last copy.
         """
         ...
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
-        """As `list`, for one bucket."""
+        """List chunks like `list`, but only those in partition `bucket` (the first 12 bits of the address)."""
         page = await self.list(after or before_bucket(bucket), limit)
         return [(address, size_bytes) for address, size_bytes in page if address.bucket == bucket]
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
-        """Up to `limit` chunks after `after` with their sizes in bytes, in address order. Empty at the end.
+        """Return (address, size in bytes) for up to `limit` chunks following `after`, in address order.
 
-        A chunk that exists during the whole walk is listed exactly once; one that is stored or deleted meanwhile at
-        most once.
+        An empty page marks the end. A chunk that exists throughout the listing appears exactly once; a chunk that is
+        stored or deleted during the listing appears at most once.
         """
         ...
 
@@ -194,23 +200,23 @@ class ChunkStore(Protocol):
         ...
 
     async def usage(self) -> Usage:
-        """How full the store is."""
+        """Return the number of stored chunks, their total size, and the free space."""
         ...
 
     async def recount(self) -> None:
-        """Update the counts of `usage` from disk, in case another program changed the files.
+        """Recount the chunks on disk for `usage`, in case another program changed the files.
 
-        The counts may stay as they are while chunks change constantly. Safe to cancel and to repeat.
+        The old counts may be kept if chunks are constantly being written or deleted. Safe to cancel and to repeat.
         """
         ...
 
     async def close(self) -> None:
-        """Close the store. No other call may be running or follow."""
+        """Close the chunk store. No other call may be in progress or follow."""
         ...
 
 
 async def _all(calls: Iterable[Awaitable[bool]]) -> list[bool]:
-    """Run the calls at the same time, wait for the end of all, also when cancelled, and raise the first error."""
+    """Run the calls concurrently and wait until all have finished, even if cancelled. Raise the first error."""
     done = await asyncio.gather(*calls, return_exceptions=True)
     for result in done:
         if isinstance(result, BaseException):
@@ -219,13 +225,13 @@ async def _all(calls: Iterable[Awaitable[bool]]) -> list[bool]:
 
 
 def check_content(address: Address, data: Buffer, where: str = "") -> None:
-    """Raise ChunkCorrupt unless `data` matches `address`. Takes about 0.15 ms for 1 MiB: call it in a thread."""
+    """Raise ChunkCorrupt unless `data` hashes to `address`. Takes about 0.15 ms per MiB, so call it in a thread."""
     if blake3(data).digest() != address.digest:
         raise ChunkCorrupt(str(address), where)
 
 
 def size_of(data: Buffer) -> int:
-    """The size of a chunk to be stored. ValueError: it is larger than any encrypted chunk."""
+    """Return the size of `data` in bytes. Raises ValueError if it is larger than any encrypted chunk can be."""
     size_bytes = memoryview(data).nbytes
     if size_bytes > SEALED_BYTES_MAX:
         raise ValueError(f"a sealed chunk has at most {SEALED_BYTES_MAX} bytes, got {size_bytes}")
@@ -233,20 +239,23 @@ def size_of(data: Buffer) -> int:
 
 
 def reserve_bytes(capacity_bytes: int) -> int:
-    """How much disk space chunks must leave free, for a store of this capacity."""
+    """Return how much disk space a chunk store of this capacity must leave free."""
     return max(RESERVE_BYTES_MIN, capacity_bytes * RESERVE_PERCENT // 100)
 
 
 def free_above_reserve(disk: os.statvfs_result, capacity_bytes: int) -> int:
-    """The disk space for chunks; 0 if few inodes are left, since many tiny files use these up first."""
+    """Return the free disk space minus the reserve, or 0 if few inodes are left (tiny files use those up first)."""
     if disk.f_files and disk.f_favail < disk.f_files * RESERVE_PERCENT // 100:
         return 0
-    capacity_bytes = min(capacity_bytes, disk.f_blocks * disk.f_frsize)  # somebody may have mistyped it
+    capacity_bytes = min(capacity_bytes, disk.f_blocks * disk.f_frsize)  # the configured value may be a typo
     return disk.f_bavail * disk.f_frsize - reserve_bytes(capacity_bytes)
 
 
 def intact(addresses: Sequence[Address], found: Sequence[Buffer | None], size_max: int = sys.maxsize) -> list[Buffer]:
-    """Of the answer of `get_many`, the chunks that match their addresses, as far as they fit; b"" for the others."""
+    """Verify the result of `get_many`.
+
+    Return the chunks that match their addresses, up to `size_max` bytes in total, and b"" in place of all others.
+    """
     parts: list[Buffer] = []
     for address, data in zip(addresses, found, strict=True):
         good = data is not None and len(data) <= size_max and Address.of(data) == address

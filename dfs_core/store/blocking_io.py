@@ -1,7 +1,7 @@
-"""Runs blocking calls in threads, and short ones in the loop; locks chunks between threads.
+"""Run blocking calls in threads (or short ones on the event loop), and lock chunk addresses between threads.
 
-A thread cannot be cancelled. If the caller continued, it could reuse its buffer while the thread still writes it to
-disk, and a chunk would be stored with wrong content.
+A thread cannot be cancelled, so a cancelled caller must wait for it. Otherwise the caller could reuse its buffer while
+the thread is still writing it to disk, and a chunk would be stored with the wrong content.
 """
 
 from __future__ import annotations
@@ -21,51 +21,54 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 SLOW_S = 0.02
-REST = 25  # threads run the next calls for so many times as long as a slow one took …
-WARY_S = 60.0  # … but at most for so long
-measured = time.monotonic  # simulations replace it
+REST = 25  # after a slow call, use threads for this multiple of its duration …
+WARY_S = 60.0  # … but for no longer than this
+measured = time.monotonic  # the clock that times calls; simulations replace it
 
 
 class AddressLocks:
-    """Lets one thread at a time change an address. `addresses` are locked now; read them while holding `change`."""
+    """Per-address locks, so that only one thread at a time changes a chunk.
 
-    def __init__(self, change: threading.Condition) -> None:
-        """`change` also guards the other state of the store."""
-        self._change = change
+    `addresses` is the set of currently locked addresses. Read it only while holding the condition.
+    """
+
+    def __init__(self, condition: threading.Condition) -> None:
+        """`condition` guards these locks as well as the other state of the chunk store."""
+        self._condition = condition
         self.addresses: set[Address] = set()
 
     def locked(self, address: Address, begin: Callable[[], None]) -> contextlib.AbstractContextManager[None]:
-        """Lock an address. `begin` is called just before, holding `change`; if it raises, nothing is locked."""
+        """Lock an address. `begin` is called first, with the condition held; if it raises, nothing is locked."""
         return self.all_locked({address}, begin)
 
     @contextlib.contextmanager
     def all_locked(self, addresses: Set[Address], begin: Callable[[], None]) -> Iterator[None]:
-        """Lock several addresses at once, as `locked`."""
-        with self._change:
+        """Lock several addresses atomically. `begin` is called as in `locked`."""
+        with self._condition:
             while not self.addresses.isdisjoint(addresses):
-                self._change.wait()
+                self._condition.wait()
             begin()
             self.addresses |= addresses
         try:
             yield
         finally:
-            with self._change:
+            with self._condition:
                 self.addresses -= addresses
-                self._change.notify_all()
+                self._condition.notify_all()
 
 
 async def finish_in_thread(call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """Run `call` in a thread. When cancelled, wait for its end, then raise CancelledError."""
+    """Run `call` in a thread. If cancelled, wait for the call to finish, then raise CancelledError."""
     return await finish_in(None, call, *args, **kwargs)
 
 
 async def finish_in(threads: Executor | None, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """As `finish_in_thread`, in one of these threads. None: those of the event loop."""
+    """Run `call` like `finish_in_thread`, but in the executor `threads`. None selects the event loop's default."""
     return await finished(asyncio.get_running_loop().run_in_executor(threads, partial(call, *args, **kwargs)))
 
 
 async def finished(running: asyncio.Future[T]) -> T:
-    """Wait for a future, also when cancelled; then raise CancelledError."""
+    """Wait for a future. If cancelled, keep waiting until it is done, then raise CancelledError."""
     try:
         return await asyncio.shield(running)
     except asyncio.CancelledError:
@@ -80,33 +83,34 @@ async def finished(running: asyncio.Future[T]) -> T:
 
 
 class InlineRunner:
-    """Runs calls that read or write a little, such as the look-up of a key, in the loop.
+    """Runs short blocking calls, such as the lookup of a key, directly on the event loop while they stay fast.
 
-    Handing one to a thread costs more than the call, and each of its SQL statements then waits for the loop. But
-    heartbeats must not wait for a slow disk again and again: after a call that took long, threads do them for a while.
-    On a busy machine, many calls take longer than usual, so this while grows with the delay.
+    Handing such a call to a thread costs more than the call itself, and each of its SQL statements then has to wait for
+    the event loop. But a slow disk must not delay heartbeats repeatedly, so after a slow call the following calls run
+    in threads for a cooldown period. The cooldown is proportional to the delay, because on a busy machine many calls
+    are slightly slow.
     """
 
     def __init__(self) -> None:
-        self._wary_until = 0.0
+        self._cooldown_until = 0.0
 
     @property
     def may_run(self) -> bool:
-        """Whether the last calls were quick."""
-        return measured() >= self._wary_until
+        """Whether calls may run on the event loop, which is the case unless a recent call was slow."""
+        return measured() >= self._cooldown_until
 
     def run_here(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run `call`, and notice if it takes long."""
+        """Run `call` on the event loop, and start a cooldown if it is slow."""
         began = measured()
         try:
             return call(*args, **kwargs)
         finally:
             ended = measured()
             if ended - began > SLOW_S:
-                self._wary_until = ended + min(REST * (ended - began), WARY_S)
+                self._cooldown_until = ended + min(REST * (ended - began), WARY_S)
 
     async def run(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """The result of `call`."""
+        """Run `call` on the event loop, or in a thread during a cooldown, and return its result."""
         if self.may_run:
             return self.run_here(call, *args, **kwargs)
         return await asyncio.to_thread(call, *args, **kwargs)

@@ -1,22 +1,23 @@
-"""Large chunks as files: `chunks/<3 hex>/<64 hex>`, one for each chunk, never changed once it has its name.
+"""Store large chunks as one file each, `chunks/<3 hex>/<64 hex>`. A file never changes once it has that name.
 
-The folder is the index. A chunk is stored in these steps:
+The directory tree is the index, with one directory per partition (the first 12 bits of an address). A chunk is stored
+in these steps:
 
-    write tmp/<address>.<n> · sync the file · rename it · sync the bucket's folder · return
+    write tmp/<address>.<n> · fsync the file · rename it · fsync the partition's directory · return
 
-After a crash before the rename, the next start removes the file in tmp/; after it, the chunk is complete. The name is
-durable only after the last step, so `has` returns False until then. `put_unsynced` does only the first step, and
-`settle` the others. One thread at a time changes an address; different addresses are written in parallel, since several
-synced writes at once are faster. Syncing a folder once for several chunks gains nothing: with 4,096 buckets, concurrent
-chunks rarely share one.
+After a crash before the rename, the next start removes the file in tmp/; after the rename, the chunk is complete. Its
+name is durable only after the directory's fsync, so `has` returns False until then. `put_unsynced` does only the first
+step, and `settle` does the rest. Only one thread at a time changes an address. Different addresses are written in
+parallel, since concurrent fsyncs are faster. Batching the fsync of a directory gains nothing: with 4,096 partitions,
+concurrent chunks rarely share one.
 
-The numbers of chunks and bytes are kept in memory. A clean shutdown writes them to `chunks.count`, and the next start
-removes that file before anything changes. Without it, the files are counted, and the disk is synced once, because names
-found there may not be durable.
+The number of chunks and their total size are kept in memory. A clean shutdown writes them to `chunks.count`, and the
+next start removes that file before anything changes. If it is missing, the files are counted and the whole disk is
+flushed once, because the names found there may not be durable.
 
-Damage is found by reading: a file that is too short, too long or does not match its name raises ChunkCorrupt. So does
-what is no file any more; listings give it no size. A damaged file that cannot even be renamed, or that belongs to
-another user, stays and counts as missing.
+Damage is detected on read: a file that is too short, too long or does not match its name raises ChunkCorrupt. So does
+an entry that is no longer a regular file, which listings report with size 0. A damaged file that cannot even be
+renamed, or a file that belongs to another user, stays in place and counts as missing.
 """
 
 from __future__ import annotations
@@ -50,82 +51,85 @@ from dfs_core.store.base import (
 from dfs_core.store.blocking_io import AddressLocks
 from dfs_core.store.durable_io import Disk
 
-_BUCKET = re.compile(r"[0-9a-f]{3}")
+_PARTITION = re.compile(r"[0-9a-f]{3}")
 _CHUNK = re.compile(r"[0-9a-f]{64}")
 _TEMPORARY = re.compile(r"[0-9a-f]{64}\.[0-9]+|chunks\.count|[0-9a-f]{16}\.index|deleted")
 _HERE = "this node"
-_RECOUNTS = 3  # attempts to count the files while nothing changes
-_MARKER = b"dfsC1\n"
-_NAME = "chunks.count"
+_RECOUNTS = 3  # attempts to count the files without a concurrent change
+_COUNT_MAGIC = b"dfsC1\n"
+_COUNT_NAME = "chunks.count"
 
 
 class ChunkFiles:
-    """The blocking implementation. Calls may run in many threads at once. Promises and errors as for `ChunkStore`."""
+    """Stores each chunk in its own file, with the guarantees and errors of `ChunkStore`.
+
+    All methods do blocking I/O and may be called from many threads concurrently.
+    """
 
     def __init__(
         self,
-        folder: Path,
+        data_dir: Path,
         *,
         capacity_bytes: int | None,
         durability: Durability,
         disk: Disk,
         others: Callable[[], Count] = lambda: Count(0, 0),
     ) -> None:
-        """`others`: chunks that are stored elsewhere in the folder, and count as well."""
-        self._folder = str(folder)
-        self._chunks = f"{folder}/chunks"
-        self._tmp = f"{folder}/tmp"
-        self._quarantined = f"{folder}/quarantine"
+        """`others` returns the count of chunks stored elsewhere in the data directory (in packs), for `usage`."""
+        self._data_dir = str(data_dir)
+        self._chunks = f"{data_dir}/chunks"
+        self._tmp = f"{data_dir}/tmp"
+        self._quarantined = f"{data_dir}/quarantine"
         self._capacity_bytes = capacity_bytes
         self._durable = durability == "durable"
         self._disk = disk
         self._serial = itertools.count()
-        self._change = threading.Condition()  # guards the attributes below
-        self._busy = AddressLocks(self._change)
-        self._blocked: set[Address] = set()  # damaged files that cannot be moved away
-        self._unsettled: set[Address] = set()  # renamed, but the name is not durable yet
-        self._buckets: set[str] = set()  # folders whose names are durable
-        self._held = Count(0, 0)
+        self._condition = threading.Condition()  # guards the attributes below
+        self._locks = AddressLocks(self._condition)
+        self._blocked: set[Address] = set()  # damaged files that cannot be moved to quarantine
+        self._rename_not_durable: set[Address] = set()  # renamed, but the directory is not fsynced yet
+        self._partitions: set[str] = set()  # partition directories whose names are durable
+        self._count = Count(0, 0)
         self._others = others
         self._disk_id = ""
-        self._changes = 0  # number of changes of the count
-        self._writing_bytes = 0  # of chunks that are being written
-        self._unsynced: dict[Address, tuple[str, int]] = {}  # the file in tmp/ and its size
+        self._changes = 0  # how often the count has changed
+        self._writing_bytes = 0  # space reserved for chunks that are being written
+        self._unsynced: dict[Address, tuple[str, int]] = {}  # path in tmp/ and size, until `settle`
         self._closed = False
 
     # -- opening and closing
 
     def open(self) -> None:
-        with our_errors(self._folder):
-            for folder in (self._chunks, self._tmp, self._quarantined):
-                self._disk.ensure_folder(folder)
-            for name in filter(_TEMPORARY.fullmatch, os.listdir(self._tmp)):  # a crash left it
+        with our_errors(self._data_dir):
+            for directory in (self._chunks, self._tmp, self._quarantined):
+                self._disk.ensure_folder(directory)
+            for name in filter(_TEMPORARY.fullmatch, os.listdir(self._tmp)):  # left by a crash
                 try:
                     self._disk.unlink(f"{self._tmp}/{name}")
                 except OSError as error:
-                    self._pass_over(f"{self._tmp}/{name}", error, deleting=True)
+                    self._skip_damaged(f"{self._tmp}/{name}", error, deleting=True)
             self._disk_id = disk_of(Path(self._chunks))
-            held = take_count(self._folder, self._disk)
-            if held is None:
-                held = count_files(self._chunks, self._pass_over)
-                if held.chunks and self._durable:  # a crash may have come between a rename and its sync
+            count = take_count(self._data_dir, self._disk)
+            if count is None:
+                count = count_files(self._chunks, self._skip_damaged)
+                if count.chunks and self._durable:  # a crash may have come between a rename and its fsync
                     self._disk.sync_below(self._chunks)
-            self._held = held
+            self._count = count
             if self._durable:
-                self._buckets = set(os.listdir(self._chunks))
+                self._partitions = set(os.listdir(self._chunks))
 
     def close(self) -> None:
         if not self._closed:
-            with contextlib.suppress(StoreError):  # nobody relies on an unsynced copy
+            with contextlib.suppress(StoreError):  # a copy does not count as stored until it is fsynced
                 self.settle(list(self._unsynced))
-        with self._change:
-            settled = not self._busy.addresses and not self._closed and self._durable
+        with self._condition:
+            settled = not self._locks.addresses and not self._closed and self._durable
             self._closed = True
         if settled:
-            with our_errors(self._folder):
-                save_count(self._folder, self._held, self._disk)
+            with our_errors(self._data_dir):
+                save_count(self._data_dir, self._count, self._disk)
 
-    # -- one address
+    # -- single chunks
 
     def _path(self, address: Address) -> str:
         text = str(address)
@@ -133,50 +137,51 @@ class ChunkFiles:
 
     def _changing(self, address: Address) -> contextlib.AbstractContextManager[None]:
         """Lock an address against changes by other threads."""
-        return self._busy.locked(address, self._check_open)
+        return self._locks.locked(address, self._check_open)
 
     def _check_open(self) -> None:
         if self._closed:
             raise ValueError("the chunk store is closed")
 
     def set_capacity(self, capacity_bytes: int) -> None:
-        """As `ChunkStore.set_capacity`."""
+        """Change the capacity. Existing chunks stay, even if they exceed it."""
         self._capacity_bytes = capacity_bytes
 
     @contextlib.contextmanager
     def room(self, size_bytes: int, *, waits: bool = True) -> Iterator[None]:
-        """Reserve `size_bytes` for a chunk being written. StoreFull: there is not enough space.
+        """Reserve `size_bytes` of space while a chunk is being written. Raises StoreFull if there is not enough.
 
-        A chunk that is being written counts twice: what the disk has of it, and its reserved space. `waits`: if that
-        may be why space is lacking, wait for its end. A thread that has reserved space already must not wait.
+        A write in progress counts twice: as bytes already on disk, and as reserved space. If that may be why space is
+        lacking and `waits` is set, wait for other writes to finish. A thread that already holds a reservation must not
+        wait.
         """
-        with self._change:
+        with self._condition:
             while size_bytes > (usage := self.usage()).free_bytes:
                 if not waits or size_bytes > usage.free_bytes + self._writing_bytes:
                     raise StoreFull(
-                        f"{self._folder} is full: {usage.stored_bytes} of {usage.capacity_bytes} bytes are used, and "
-                        f"{reserve_bytes(usage.capacity_bytes)} bytes of the disk stay reserved; free space or add a "
-                        "node"
+                        f"{self._data_dir} is full: {usage.stored_bytes} of {usage.capacity_bytes} bytes are used, and "
+                        f"{reserve_bytes(usage.capacity_bytes)} bytes of the disk stay reserved; free up space or add "
+                        "a node"
                     )
-                self._change.wait()
+                self._condition.wait()
             self._writing_bytes += size_bytes
         try:
             yield
         finally:
-            with self._change:
+            with self._condition:
                 self._writing_bytes -= size_bytes
-                self._change.notify_all()
+                self._condition.notify_all()
 
-    def _recount(self, chunks: int, size_bytes: int) -> None:
-        with self._change:
+    def _add_to_count(self, chunks: int, size_bytes: int) -> None:
+        with self._condition:
             self._changes += 1
-            self._held = Count(self._held.chunks + chunks, self._held.stored_bytes + size_bytes)
+            self._count = Count(self._count.chunks + chunks, self._count.stored_bytes + size_bytes)
 
     def put(self, address: Address, data: Buffer, verify: bool, *, sync: bool = True) -> bool:
         size_bytes = size_of(data)
         if verify:
             check_content(address, data)
-        with our_errors(self._folder), self._changing(address):
+        with our_errors(self._data_dir), self._changing(address):
             if address in self._blocked:
                 raise StoreError(f"{self._path(address)} is damaged and cannot be replaced")
             if sync and self._settle(address):
@@ -192,76 +197,82 @@ class ChunkFiles:
                 temporary = f"{self._tmp}/{address}.{next(self._serial)}"
                 self._disk.write_new(temporary, data, sync=self._durable and sync)
                 if sync:
-                    self._give_name(address, temporary, damaged)
-                    self._recount(1, size_bytes)
+                    self._rename_into_place(address, temporary, damaged)
+                    self._add_to_count(1, size_bytes)
                 else:
-                    with self._change:
+                    with self._condition:
                         self._unsynced[address] = temporary, size_bytes
         return True
 
     def settle(self, addresses: Sequence[Address]) -> None:
         for address in addresses:
-            with our_errors(self._folder), self._changing(address):
+            with our_errors(self._data_dir), self._changing(address):
                 self._settle(address)
 
     def _settle(self, address: Address) -> bool:
-        """Sync an unsynced chunk and rename it. After an error it is deleted. False: there is none."""
+        """Fsync a chunk written by `put_unsynced` and rename it into place. On error, the chunk is deleted.
+
+        Returns False if no such write is pending for `address`.
+        """
         if address not in self._unsynced:
             return False
         temporary, size_bytes = self._unsynced[address]
         try:
             if self._durable:
                 self._disk.sync_again(temporary)
-            self._give_name(address, temporary, damaged=os.path.lexists(self._path(address)))
+            self._rename_into_place(address, temporary, damaged=os.path.lexists(self._path(address)))
         except BaseException:
             self._forget_unsynced(address)
             raise
-        with self._change:  # at once, or it counts twice for a moment
+        with self._condition:  # atomically, or the chunk would briefly be counted twice
             self._forget_unsynced(address)
-            self._recount(1, size_bytes)
+            self._add_to_count(1, size_bytes)
         return True
 
     def _forget_unsynced(self, address: Address) -> str:
-        """Remove the entry, and return the path of its file."""
-        with self._change:
+        """Remove a chunk from those awaiting fsync, and return the path of its temporary file."""
+        with self._condition:
             return self._unsynced.pop(address)[0]
 
-    def _give_name(self, address: Address, temporary: str, damaged: bool) -> None:
-        """Rename a written file durably. After an error it is deleted."""
+    def _rename_into_place(self, address: Address, temporary: str, damaged: bool) -> None:
+        """Durably rename a temporary file to the chunk's path. On error, the file is deleted.
+
+        If `damaged` is set, the existing file is quarantined first.
+        """
         path = self._path(address)
-        bucket = os.path.dirname(path)
+        partition = os.path.dirname(path)
         try:
-            self._ensure_bucket(bucket)
+            self._ensure_partition(partition)
             if damaged:
                 self._quarantine_file(address)
-            self._unsettled.add(address)
+            self._rename_not_durable.add(address)
             self._disk.rename(temporary, path)
         except BaseException:
-            self._unsettled.discard(address)
+            self._rename_not_durable.discard(address)
             with contextlib.suppress(OSError):  # report the first error
                 self._disk.unlink(temporary)
             raise
         try:
-            self._sync_folder(bucket)
+            self._fsync_directory(partition)
         except BaseException:  # the name may not be durable, so the chunk must not be reported as stored
             with contextlib.suppress(OSError):
                 self._disk.unlink(path)
             raise
         finally:
-            self._unsettled.discard(address)
+            self._rename_not_durable.discard(address)
 
-    def _ensure_bucket(self, bucket: str) -> None:
-        # Created when first needed: all 4,096 folders would take 16 MiB on each new node.
-        name = os.path.basename(bucket)
-        if name not in self._buckets:  # two threads may do this at once: each syncs before it continues
-            self._disk.ensure_folder(bucket, sync=self._durable)
-            self._buckets.add(name)
+    def _ensure_partition(self, partition: str) -> None:
+        # Created on demand: all 4,096 directories would take 16 MiB on each new node.
+        name = os.path.basename(partition)
+        if name not in self._partitions:  # two threads may race here, so each fsyncs before it continues
+            self._disk.ensure_folder(partition, sync=self._durable)
+            self._partitions.add(name)
 
-    def _sync_folder(self, folder: str) -> None:
+    def _fsync_directory(self, directory: str) -> None:
         if self._durable:
-            self._disk.sync_folder(folder)
+            self._disk.sync_folder(directory)
 
-    def _pass_over(self, path: str, error: OSError, *, deleting: bool = False) -> None:
+    def _skip_damaged(self, path: str, error: OSError, *, deleting: bool = False) -> None:
         self._disk.pass_over(path, error, temporary=self._tmp, deleting=deleting)
 
     def get(self, address: Address, verify: bool) -> bytes:
@@ -278,18 +289,18 @@ class ChunkFiles:
     def _opened(self, address: Address) -> Iterator[int]:
         path = self._path(address)
         unsynced = self._unsynced.get(address)
-        places = (path,) if unsynced is None else (unsynced[0], path)  # it may be renamed between the two attempts
+        paths = (path,) if unsynced is None else (unsynced[0], path)  # it may be renamed between the two attempts
         with our_errors(path):
-            for place in () if address in self._blocked else places:
+            for candidate in () if address in self._blocked else paths:
                 try:
-                    file = open_file(place)
+                    file = open_file(candidate)
                     break
                 except FileNotFoundError:
                     continue
                 except OSError as error:
-                    if _concerns_a_file(error) and self.size_of(address) is not None:  # it can be moved to quarantine
+                    if _affects_only_this_file(error) and self.size_of(address) is not None:  # it can be quarantined
                         raise ChunkCorrupt(str(address), f"{_HERE} ({error.strerror})") from error
-                    self._pass_over(place, error)
+                    self._skip_damaged(candidate, error)
             else:
                 self.check_mounted()
                 raise ChunkNotFound(str(address), "this node has no copy")
@@ -307,45 +318,45 @@ class ChunkFiles:
             raise store_error(error, self._path(address)) from error
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
-        held: list[bool] = []
+        present: list[bool] = []
         with our_errors(self._chunks):
             for address in addresses:
                 found = self.size_of(address) is not None
-                held.append(found and address not in self._unsettled)  # the file first: see `_give_name`
-            if not all(held):
+                present.append(found and address not in self._rename_not_durable)  # order matters: `_rename_into_place`
+            if not all(present):
                 self.check_mounted()
-        return held
+        return present
 
     def size_of(self, address: Address) -> int | None:
-        """The size of a chunk's file. 0: it is none that can be read. None: it does not exist, or its inode is damaged.
+        """Return the size of a chunk's file, or 0 if the entry is not a readable regular file.
 
-        Other errors are raised.
+        Returns None if the file does not exist or its inode is damaged. Other errors are raised.
         """
         path = self._path(address)
         if address in self._blocked:
             return None
         try:
-            facts = os.lstat(path)
-            return facts.st_size if _is_readable(facts.st_mode) else _size_behind(path)
+            info = os.lstat(path)
+            return info.st_size if _is_readable(info.st_mode) else _target_size(path)
         except FileNotFoundError:
             return None
         except OSError as error:
-            self._pass_over(path, error)
+            self._skip_damaged(path, error)
             return None
 
     def is_blocked(self, address: Address) -> bool:
-        """Whether a damaged file has the chunk's name, so that no other can get it."""
+        """Return whether a damaged file or directory occupies the chunk's path, so that no new file can go there."""
         path = self._path(address)
         try:
             os.lstat(path)
         except FileNotFoundError:
-            return os.path.lexists(bucket := os.path.dirname(path)) and not os.path.isdir(bucket)
+            return os.path.lexists(partition := os.path.dirname(path)) and not os.path.isdir(partition)
         except OSError as error:
-            return _concerns_a_file(error)
+            return _affects_only_this_file(error)
         return address in self._blocked
 
     def check_mounted(self) -> None:
-        """Raise StoreError if the folder is gone: an unmounted disk must not look like missing chunks."""
+        """Raise StoreError if `chunks/` is gone: an unmounted disk must not look like missing chunks."""
         try:
             os.stat(self._chunks)
         except FileNotFoundError:
@@ -363,18 +374,18 @@ class ChunkFiles:
             try:
                 self._disk.unlink(path)
             except OSError as error:
-                self._pass_over(path, error, deleting=True)
+                self._skip_damaged(path, error, deleting=True)
                 return False
-            self._recount(-1, -size_bytes)
-            self._sync_folder(os.path.dirname(path))
+            self._add_to_count(-1, -size_bytes)
+            self._fsync_directory(os.path.dirname(path))
         return True
 
     def examine(self, address: Address) -> bool | None:
-        """Whether the copy is intact. A damaged one is moved to quarantine. None: there is none."""
+        """Verify a chunk, and quarantine it if it is damaged. Return whether it is intact, or None if it is absent."""
         with our_errors(self._path(address)), self._changing(address):
             if address in self._unsynced:
                 return None
-            for _ in range(2):  # a disk that was away for a moment can read it now
+            for _ in range(2):  # retry once, in case the disk was briefly disconnected
                 try:
                     self.get(address, verify=True)
                 except ChunkNotFound:
@@ -387,27 +398,31 @@ class ChunkFiles:
         return False
 
     def _quarantine_file(self, address: Address) -> None:
-        """Raises _Blocked, once, if the file must stay. Then it counts as missing, and `put` refuses its chunk."""
+        """Move a chunk's file to quarantine.
+
+        Raises _Blocked if the file may not be read or moved. From then on it counts as missing, and `put` rejects the
+        chunk.
+        """
         path = self._path(address)
         size_bytes = os.lstat(path).st_size
         try:
-            _check_access(path)  # another user's file may be sound: he can give access to it
+            _check_access(path)  # another user's file may be intact, and its owner can grant access
             self._disk.rename(path, self._quarantine_path(address))
         except OSError as error:
             if not isinstance(error, PermissionError):
                 raise
-            self._pass_over(path, error)
+            self._skip_damaged(path, error)
             self._blocked.add(address)
-            self._recount(-1, -size_bytes)
+            self._add_to_count(-1, -size_bytes)
             raise _Blocked(*error.args) from error
-        self._recount(-1, -size_bytes)
-        self._sync_folder(self._quarantined)
-        self._sync_folder(os.path.dirname(path))
+        self._add_to_count(-1, -size_bytes)
+        self._fsync_directory(self._quarantined)
+        self._fsync_directory(os.path.dirname(path))
 
     def keep_damaged(self, address: Address, data: bytes) -> None:
-        """Write a damaged copy that is stored elsewhere to quarantine. Raises OSError."""
+        """Write the bytes of a damaged chunk from a pack to a new file in quarantine. Raises OSError on failure."""
         self._disk.write_new(self._quarantine_path(address), data, sync=self._durable)
-        self._sync_folder(self._quarantined)
+        self._fsync_directory(self._quarantined)
 
     def _quarantine_path(self, address: Address) -> str:
         target = f"{self._quarantined}/{address}"
@@ -418,86 +433,90 @@ class ChunkFiles:
     # -- all chunks
 
     def page(
-        self, after: Address | None, limit: int, only: int | None = None, last: Address | None = None
+        self, after: Address | None, limit: int, only_partition: int | None = None, last: Address | None = None
     ) -> list[tuple[Address, int]]:
-        """As `ChunkStore.list`. `only`: list this bucket only. `last`: list nothing behind it."""
+        """Return (address, size) for up to `limit` chunks following `after`, in address order.
+
+        `only_partition` limits the listing to one partition. `last` is the highest address to include.
+        """
         first = "" if after is None else str(after)
         end = "g" if last is None else str(last)
         page: list[tuple[Address, int]] = []
         with our_errors(self._chunks):
-            buckets = os.listdir(self._chunks) if only is None else [f"{only:03x}"]
-            for bucket in sorted(filter(_BUCKET.fullmatch, buckets)):
-                if bucket < first[:3]:
+            partitions = os.listdir(self._chunks) if only_partition is None else [f"{only_partition:03x}"]
+            for partition in sorted(filter(_PARTITION.fullmatch, partitions)):
+                if partition < first[:3]:
                     continue
-                if bucket > end[:3]:
+                if partition > end[:3]:
                     break
-                for name in self._names_in(bucket):
+                for name in self._names_in(partition):
                     if not first < name <= end:
                         continue
                     address = Address.parse(name)
                     size_bytes = self.size_of(address)
-                    if size_bytes is None or address in self._unsettled:  # deleted meanwhile, or not durable yet
+                    if size_bytes is None or address in self._rename_not_durable:  # just deleted, or not durable yet
                         continue
                     page.append((address, size_bytes))
                     if len(page) == limit:
                         return page
         return page
 
-    def _names_in(self, bucket: str) -> list[str]:
-        """The names of the chunks in a bucket's folder, in order. Other files are ignored."""
-        folder = f"{self._chunks}/{bucket}"
+    def _names_in(self, partition: str) -> list[str]:
+        """Return the sorted names of the chunk files in a partition's directory. Other files are ignored."""
+        directory = f"{self._chunks}/{partition}"
         try:
-            names = os.listdir(folder)
+            names = os.listdir(directory)
         except FileNotFoundError:
             self.check_mounted()
             return []
         except OSError as error:
-            if isinstance(error, PermissionError) and give_access(folder):
-                return self._names_in(bucket)
-            self._pass_over(folder, error)
+            if isinstance(error, PermissionError) and give_access(directory):
+                return self._names_in(partition)
+            self._skip_damaged(directory, error)
             return []
-        return sorted(name for name in names if _CHUNK.fullmatch(name) and name.startswith(bucket))
+        return sorted(name for name in names if _CHUNK.fullmatch(name) and name.startswith(partition))
 
     def recount(self) -> None:
-        """Count the files again. The result is used if nothing changed meanwhile."""
+        """Count the files again. The result is discarded if a chunk changed during the count."""
         for _ in range(_RECOUNTS):
-            with self._change:
-                changes, quiet = self._changes, not self._busy.addresses
+            with self._condition:
+                changes, quiet = self._changes, not self._locks.addresses
             with our_errors(self._chunks):
-                held = count_files(self._chunks, self._pass_over)
-            with self._change:
-                if quiet and changes == self._changes and not self._busy.addresses:
-                    self._held = held
+                count = count_files(self._chunks, self._skip_damaged)
+            with self._condition:
+                if quiet and changes == self._changes and not self._locks.addresses:
+                    self._count = count
                     return
 
     def usage(self) -> Usage:
-        with self._change:  # before the disk is looked at: what is written meanwhile counts twice, not never
-            (chunks, stored_bytes), writing_bytes = self._held, self._writing_bytes
+        # Read the counts before statvfs, so that a concurrent write is counted twice and not missed.
+        with self._condition:
+            (chunks, stored_bytes), writing_bytes = self._count, self._writing_bytes
             unsynced_bytes = sum(size_bytes for _, size_bytes in self._unsynced.values())
         with our_errors(self._chunks):
             disk = os.statvfs(self._chunks)
         whole_bytes = disk.f_blocks * disk.f_frsize
         capacity_bytes = whole_bytes if self._capacity_bytes is None else min(self._capacity_bytes, whole_bytes)
         others = self._others()
-        held = Count(chunks + others.chunks, stored_bytes + others.stored_bytes)
-        below_capacity = capacity_bytes - held.stored_bytes - unsynced_bytes - writing_bytes
+        count = Count(chunks + others.chunks, stored_bytes + others.stored_bytes)
+        below_capacity = capacity_bytes - count.stored_bytes - unsynced_bytes - writing_bytes
         on_disk = max(0, free_above_reserve(disk, capacity_bytes) - writing_bytes)
         free_bytes = max(0, min(below_capacity, on_disk))
         return Usage(
-            held.chunks, held.stored_bytes, capacity_bytes, free_bytes, disk=self._disk_id, disk_free_bytes=on_disk
+            count.chunks, count.stored_bytes, capacity_bytes, free_bytes, disk=self._disk_id, disk_free_bytes=on_disk
         )
 
 
 class _Blocked(PermissionError):
-    """A damaged file can be neither replaced nor moved away."""
+    """A damaged file can be neither replaced nor quarantined."""
 
 
-def _concerns_a_file(error: OSError) -> bool:
+def _affects_only_this_file(error: OSError) -> bool:
     return is_damage(error) or isinstance(error, PermissionError)
 
 
 def _check_access(path: str) -> None:
-    """PermissionError: this user may not read the file."""
+    """Raise PermissionError if this user may not read the file."""
     try:
         os.close(open_file(path))
     except PermissionError:
@@ -510,79 +529,79 @@ def _is_readable(mode: int) -> bool:
     return stat.S_ISREG(mode) and bool(mode & stat.S_IRUSR)
 
 
-def _size_behind(path: str) -> int:
-    """The size of the file to which a link leads; 0: it leads to none, or is no link."""
+def _target_size(path: str) -> int:
+    """Return the size of the file that a symlink points to, or 0 if `path` leads to no readable regular file."""
     with contextlib.suppress(OSError):
-        facts = os.stat(path)
-        return facts.st_size if _is_readable(facts.st_mode) else 0
+        info = os.stat(path)
+        return info.st_size if _is_readable(info.st_mode) else 0
     return 0
 
 
-def encode_count(held: Count) -> bytes:
-    return _MARKER + json.dumps({"chunks": held.chunks, "bytes": held.stored_bytes}).encode() + b"\n"
+def encode_count(count: Count) -> bytes:
+    return _COUNT_MAGIC + json.dumps({"chunks": count.chunks, "bytes": count.stored_bytes}).encode() + b"\n"
 
 
 def decode_count(data: bytes) -> Count | None:
-    """Decode the content of `chunks.count`. None: it is invalid, so the files must be counted."""
-    if not data.startswith(_MARKER):
+    """Decode the content of `chunks.count`. Returns None if it is invalid; the files must then be counted."""
+    if not data.startswith(_COUNT_MAGIC):
         return None
     try:
-        fields = json.loads(data[len(_MARKER) :])
-        held = Count(fields["chunks"], fields["bytes"])
+        fields = json.loads(data[len(_COUNT_MAGIC) :])
+        count = Count(fields["chunks"], fields["bytes"])
     except (ValueError, TypeError, KeyError):
         return None
-    if type(held.chunks) is not int or type(held.stored_bytes) is not int or min(held) < 0:
+    if type(count.chunks) is not int or type(count.stored_bytes) is not int or min(count) < 0:
         return None
-    return held
+    return count
 
 
-def save_count(folder: str, held: Count, disk: Disk) -> None:
-    """Write `chunks.count`. Raises OSError.
+def save_count(data_dir: str, count: Count, disk: Disk) -> None:
+    """Write `chunks.count`. Raises OSError on failure.
 
-    Not synced: if a crash loses or truncates it, `decode_count` notices, and the files are counted.
+    The file is not fsynced: if a crash loses or truncates it, the next start notices and counts the files.
     """
-    path, temporary = f"{folder}/{_NAME}", f"{folder}/tmp/{_NAME}"
+    path, temporary = f"{data_dir}/{_COUNT_NAME}", f"{data_dir}/tmp/{_COUNT_NAME}"
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(temporary)
-    disk.write_new(temporary, encode_count(held), sync=False)
+    disk.write_new(temporary, encode_count(count), sync=False)
     disk.rename(temporary, path)
 
 
-def take_count(folder: str, disk: Disk) -> Count | None:
-    """Read `chunks.count` and delete it durably. None: it does not exist or is invalid. Raises OSError."""
-    path = f"{folder}/{_NAME}"
+def take_count(data_dir: str, disk: Disk) -> Count | None:
+    """Read `chunks.count`, then delete it durably. Returns None if it is missing or invalid. May raise OSError."""
+    path = f"{data_dir}/{_COUNT_NAME}"
     try:
         data = content_of(path)
     except FileNotFoundError:
         return None
     disk.unlink(path)
-    disk.sync_folder(folder)
+    disk.sync_folder(data_dir)
     return decode_count(data)
 
 
-def count_files(chunks: str, pass_over: Callable[[str, OSError], None] = pass_over) -> Count:
-    """Count all chunk files. Takes half a second of processor time for 100,000 of them. Raises OSError.
+def count_files(chunks: str, on_error: Callable[[str, OSError], None] = pass_over) -> Count:
+    """Count all chunk files and their bytes. Takes half a second of CPU time per 100,000 files. May raise OSError.
 
-    `pass_over` decides whether an error concerns one file only, or raises it.
+    `on_error` is called with each path that cannot be read. It returns to skip that path, or raises.
     """
     number = size_bytes = 0
-    for bucket in filter(_BUCKET.fullmatch, os.listdir(chunks)):
+    for partition in filter(_PARTITION.fullmatch, os.listdir(chunks)):
         try:
-            with os.scandir(f"{chunks}/{bucket}") as entries:
-                chunk_files = (each for each in entries if len(each.name) == 64 and each.name.startswith(bucket))
-                for size in _sizes(chunk_files, pass_over):
+            with os.scandir(f"{chunks}/{partition}") as entries:
+                chunk_files = (each for each in entries if len(each.name) == 64 and each.name.startswith(partition))
+                for size in _sizes(chunk_files, on_error):
                     number += 1
                     size_bytes += size
         except OSError as error:
-            pass_over(f"{chunks}/{bucket}", error)
+            on_error(f"{chunks}/{partition}", error)
     return Count(number, size_bytes)
 
 
-def _sizes(entries: Iterable[os.DirEntry[str]], pass_over: Callable[[str, OSError], None]) -> Iterator[int]:
+def _sizes(entries: Iterable[os.DirEntry[str]], on_error: Callable[[str, OSError], None]) -> Iterator[int]:
     for entry in entries:
         try:
             yield entry.stat(follow_symlinks=False).st_size
         except FileNotFoundError:  # deleted meanwhile
             continue
         except OSError as error:
-            pass_over(entry.path, error)
+            on_error(entry.path, error)

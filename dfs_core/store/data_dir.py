@@ -1,18 +1,18 @@
-"""A node's data folder: its marker, its lock, and files that are never overwritten.
+"""A node's data directory: its marker file, its lock, and the write-once files with identity and secrets.
 
-    marker        "dfsF1" | check 16 | msgpack    which node of which cluster this is; written last
-    identity/marker                               a copy of it, written at the first start
+    marker        "dfsF1" | check 16 | msgpack    identifies the node and its cluster; written last
+    identity/marker                               a copy of the marker, written at the first start
     unfinished    empty                           the node is still being created and has never run
-    node.lock     process id                      locked (flock) while a process uses the folder
+    node.lock     process id                      locked (flock) while a process uses the directory
     identity/  secrets/                           0600, written once
     chunks/  quarantine/  tmp/                    the chunk store; tmp/ is emptied at each start
 
-An unmounted disk looks like an empty folder. If a node started on one, it would report all its chunks as lost and fill
-the disk below the mount point. A folder without a marker is therefore never opened.
+An unmounted disk looks like an empty directory. A node that started there would report all its chunks as lost and fill
+the disk underneath the mount point. A directory without a marker is therefore never opened.
 
-A node is created in two steps, since a joining node needs its identity on disk before it connects and learns only then
-which cluster it is in. `create` begins, `commit` writes the marker. After a crash in between, creating again keeps
-identity and secrets and discards the rest. `take_back` undoes a creation that failed.
+A node is created in two steps, because a joining node needs its identity on disk before it connects, and only then
+learns which cluster it is in. `create` prepares the directory, and `commit` writes the marker. After a crash in
+between, a second `create` keeps identity and secrets and discards the rest. `abort_create` undoes a failed creation.
 """
 
 from __future__ import annotations
@@ -49,39 +49,45 @@ MARKER_NAME = "marker"
 _MARKER_COPY = f"identity/{MARKER_NAME}"
 LOCK_NAME = "node.lock"
 UNFINISHED_NAME = "unfinished"
-PACKS_NAME, DELETIONS_NAME = "packs", "deleted"  # packs themselves are looked at when they are opened
+PACKS_NAME, DELETIONS_NAME = "packs", "deleted"  # the packs themselves are checked when they are opened
 FOLDERS = ("chunks", "tmp", "quarantine", "identity", "secrets")
-_EMPTY = ("quarantine", "tmp")  # nothing in them is needed, so a missing one is made again
+_RECREATED = ("quarantine", "tmp")  # their content is not needed, so a missing one is recreated
 SecretKind = Literal["identity", "secrets"]
 _DATABASES = (
     "state.copy",
     "log.end",
     *(f"{name}.sqlite{suffix}" for name in ("state", "log", "catalog") for suffix in ("", "-wal", "-shm", "-journal")),
 )
-BROUGHT = {"lost+found", ".DS_Store"}  # created by file systems and file managers
-_WRITTEN = {OPERATOR_NAME}  # documents that an interrupted creation may have left
+# Created by file systems and file managers, so they do not make a directory non-empty.
+BROUGHT = {"lost+found", ".DS_Store"}
+_LEFTOVERS = {OPERATOR_NAME}  # files that an interrupted creation may have left
 _OWN = {LOCK_NAME, UNFINISHED_NAME, *FOLDERS, *_DATABASES}
 _NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
-_FILE = re.compile(  # what has such a name is a file, and is made again if it is missing
+_FILE = re.compile(  # names that must be regular files, and that are recreated if missing
     r"unfinished|control\.path|reserve|chunks\.count|(log|witness)\.end|state\.(copy|new)|node\.toml(\.copy)?"
     r"|[a-z.]+\.sqlite(-wal|-shm|-journal)?"
 )
 
 
 @dataclass(frozen=True, slots=True)
-class _Before:
-    """The state of the folder before `create`."""
+class _PriorState:
+    """The state of the data directory before `create`, which `abort_create` restores."""
 
-    missing: tuple[Path, ...]  # folders that did not exist, outermost first
-    rights: int  # the folder's mode
+    missing: tuple[Path, ...]  # directories that did not exist, outermost first
+    mode: int  # of the data directory
     locked: bool  # a lock file existed
 
 
 class DataFolder:
-    """A node's folder, locked for this process until `close`. All methods block and may be called from any thread."""
+    """A node's data directory, locked by this process until `close`.
 
-    def __init__(self, path: Path, lock: int, marker: Marker | None, disk: Disk, before: _Before | None = None) -> None:
-        """Use `create` or `open`."""
+    All methods do blocking I/O and may be called from any thread.
+    """
+
+    def __init__(
+        self, path: Path, lock: int, marker: Marker | None, disk: Disk, before: _PriorState | None = None
+    ) -> None:
+        """Do not call this directly; use `create` or `open`."""
         self._path, self._lock_file, self._marker, self._disk, self._before = path, lock, marker, disk, before
         self._open = True
         self._changing = threading.Lock()  # one writer at a time
@@ -90,19 +96,20 @@ class DataFolder:
 
     @classmethod
     def create(cls, path: Path, *, disk: Disk | None = None) -> DataFolder:
-        """Create a node's folder, or continue an interrupted creation. `commit` finishes it.
+        """Create a data directory, or resume an interrupted creation. Call `commit` to finish it.
 
-        The folder may be absent, unfinished, or empty except for a configuration. Only its owner gets access.
-        StoreError: it belongs to a node, contains other files, is in use, or cannot be written; nothing was changed.
+        The directory may be absent, unfinished, or empty except for node.toml. Only its owner gets access. Raises
+        StoreError, without changing anything, if it already belongs to a node, contains other files, is in use, or is
+        not writable.
         """
         disk, path = disk or Disk(), path.absolute()
         with our_errors(path):
-            _refuse_used(path)
-            before = _Before(_make_folders(path, disk), path.stat().st_mode, (path / LOCK_NAME).exists())
+            _check_unused(path)
+            before = _PriorState(_make_directories(path, disk), path.stat().st_mode, (path / LOCK_NAME).exists())
             lock = _lock(path)
-            goes_on = (path / UNFINISHED_NAME).exists()
+            resumed = (path / UNFINISHED_NAME).exists()
             try:
-                _refuse_used(path)  # again, now that the folder is locked
+                _check_unused(path)  # again, now that the directory is locked
                 path.chmod(0o700)
                 if not (path / UNFINISHED_NAME).exists():
                     disk.write_new(str(path / UNFINISHED_NAME), b"")
@@ -113,18 +120,19 @@ class DataFolder:
                 for name in _DATABASES:
                     (path / name).unlink(missing_ok=True)
                 disk.sync_folder(str(path))
-                _empty(path / "tmp")
+                _delete_files_in(path / "tmp")
             except BaseException:
                 os.close(lock)
                 raise
-        return cls(path, lock, None, disk, None if goes_on else before)
+        return cls(path, lock, None, disk, None if resumed else before)
 
     @classmethod
     def open(cls, path: Path, *, disk: Disk | None = None) -> DataFolder:
-        """Open and lock a node's folder, and empty tmp/. A damaged marker is replaced by its copy.
+        """Open and lock a data directory, and empty tmp/. A damaged marker is replaced by its copy.
 
-        StoreError: it has no marker, the marker and its copy are damaged or from a newer dfs, another process uses the
-        folder, or it cannot be used. The message says what to do. A folder without a marker is not changed.
+        Raises StoreError if there is no marker, if both the marker and its copy are damaged, if the marker is from a
+        newer dfs, or if the directory is locked by another process or otherwise unusable. The message says what to do.
+        A directory without a marker is never changed.
         """
         disk, path = disk or Disk(), path.absolute()
         with our_errors(path):
@@ -133,62 +141,62 @@ class DataFolder:
             try:
                 for name in FOLDERS:
                     give_access(path / name)
-                for name in _EMPTY:
+                for name in _RECREATED:
                     if not (path / name).is_dir():
-                        _set_aside(path, path / name)
+                        _quarantine(path, path / name)
                     disk.ensure_folder(str(path / name))
-                _mend_files(path)
+                _repair_files(path)
                 for name in FOLDERS:  # they existed, since the marker is written last
                     if not (path / name).is_dir():
-                        raise StoreError(f"{path / name} is missing: restore it, or replace this node by a new one")
+                        raise StoreError(f"{path / name} is missing: restore it, or replace this node with a new one")
                 if (path / UNFINISHED_NAME).exists():  # a crash after the marker was written
                     (path / UNFINISHED_NAME).unlink()
-                _empty(path / "tmp")
-                folder = cls(path, lock, marker, disk)
+                _delete_files_in(path / "tmp")
+                data_dir = cls(path, lock, marker, disk)
                 if is_copy:
-                    _log.warning("%s was damaged and is replaced by its copy", path / MARKER_NAME)
-                    folder._put_in_place(path / MARKER_NAME, marker.encode())
+                    _log.warning("%s was damaged; restoring it from its copy", path / MARKER_NAME)
+                    data_dir._write_atomically(path / MARKER_NAME, marker.encode())
                 elif not _has_copy(path):
                     with contextlib.suppress(StoreError, OSError):  # no space: the next start tries again
-                        folder._put_in_place(path / _MARKER_COPY, marker.encode())
+                        data_dir._write_atomically(path / _MARKER_COPY, marker.encode())
             except BaseException:
                 os.close(lock)
                 raise
-        return folder
+        return data_dir
 
     def commit(self, marker: Marker) -> None:
         """Finish `create` by writing the marker."""
         if self._marker is not None:
-            raise ValueError("the folder has a marker already")
-        self._place(self._path / MARKER_NAME, marker.encode())
+            raise ValueError("the data directory already has a marker")
+        self._write_locked(self._path / MARKER_NAME, marker.encode())
         with our_errors(self._path):
             (self._path / UNFINISHED_NAME).unlink(missing_ok=True)  # if a crash undoes this, `open` repeats it
         self._marker = marker
 
     def hold(self) -> None:
-        """From now on this is a vault with a hold, which older programs refuse."""
+        """Mark this node as a vault with a deletion hold, so that older releases refuse to open its directory."""
         if self.marker.format < HOLDING:
             with self._changing, our_errors(self._path):
                 raise_format(self._path, HOLDING, self._disk)
             self._marker = replace(self.marker, format=HOLDING)
 
     def take_back(self) -> None:
-        """Undo `create`, instead of `commit`. Files that existed before stay.
+        """Undo `create`; call this instead of `commit`. Files that existed before `create` are kept.
 
-        Does nothing if `create` continued an earlier creation, whose identity others may know. Never raises: what
-        cannot be removed is left as an unfinished creation.
+        Does nothing if `create` resumed an earlier creation, since other nodes may already know that identity. Never
+        raises: anything that cannot be removed is left behind as an unfinished creation.
         """
         if self._marker is not None or self._before is None:
             return
         with contextlib.suppress(OSError):
             for name in FOLDERS:
                 shutil.rmtree(self._path / name)
-            for name in (*_DATABASES, *_WRITTEN, UNFINISHED_NAME, *(() if self._before.locked else (LOCK_NAME,))):
+            for name in (*_DATABASES, *_LEFTOVERS, UNFINISHED_NAME, *(() if self._before.locked else (LOCK_NAME,))):
                 (self._path / name).unlink(missing_ok=True)
-            self._path.chmod(stat.S_IMODE(self._before.rights))
-            for folder in reversed(self._before.missing):
+            self._path.chmod(stat.S_IMODE(self._before.mode))
+            for directory in reversed(self._before.missing):
                 with contextlib.suppress(OSError):  # it may contain other files by now
-                    folder.rmdir()
+                    directory.rmdir()
         self._before = None
 
     def close(self) -> None:
@@ -209,178 +217,191 @@ class DataFolder:
 
     @property
     def path(self) -> Path:
-        """The folder, as an absolute path."""
+        """The absolute path of the data directory."""
         return self._path
 
     @property
     def marker(self) -> Marker:
-        """The node that this folder belongs to. ValueError before `commit`."""
+        """The marker, which identifies this directory's node and cluster. Raises ValueError before `commit`."""
         if self._marker is None:
-            raise ValueError("the folder's creation is not finished, so it is nobody's yet")
+            raise ValueError("the data directory has no marker yet: its creation is not finished")
         return self._marker
 
     def has_secret(self, kind: SecretKind, name: str) -> bool:
-        """Whether the file exists. StoreError: the folder cannot be read."""
+        """Return whether the secret's file exists. Raises StoreError if the directory cannot be read."""
         path = self._secret_path(kind, name)
         with our_errors(path):
             return path.exists()
 
     def secret_names(self, kind: SecretKind) -> list[str]:
-        """The names of the files of this kind, in order. StoreError: the folder cannot be read."""
+        """Return the sorted file names in identity/ or secrets/. Raises StoreError if they cannot be listed."""
         return secret_names(self._path, kind)
 
     def read_secret(self, kind: SecretKind, name: str) -> bytes:
-        """Read a file. StoreError: it is missing, or other users can access it."""
+        """Read a secret. Raises StoreError if its file is missing or accessible to other users."""
         return read_private(self._secret_path(kind, name))
 
     def write_secret(self, kind: SecretKind, name: str, content: bytes) -> None:
-        """Write a new file that only its owner can read. On disk when this returns. Idempotent.
+        """Durably write a secret to a new file that only its owner can read. Idempotent.
 
-        StoreError: it exists with other content, which is not changed. StoreFull: nothing was written.
+        Raises StoreError if the file exists with different content; it is never overwritten. Raises StoreFull if the
+        disk is full, in which case nothing is written.
         """
         path = self._secret_path(kind, name)
         with self._changing, our_errors(path):
             if not path.exists():
-                self._put_in_place(path, content)
+                self._write_atomically(path, content)
                 return
         if self.read_secret(kind, name) != content:
             if self._marker is not None:
-                raise StoreError(f"{path} exists with other content and is never overwritten: it may be damaged")
+                raise StoreError(f"{path} exists with different content and is never overwritten: it may be damaged")
             raise StoreError(
-                f"{path} exists and is never overwritten: an earlier creation was cut off here. A join goes on"
-                f" when it is run again with the same invitation; otherwise remove {self._path} and begin anew"
+                f"{path} is left from an interrupted 'init' or 'join' and is never overwritten. To resume a join, run"
+                f" it again with the same invitation; otherwise remove {self._path} and start over"
             )
-        with our_errors(path):  # an interrupted creation may not have synced the name
+        with our_errors(path):  # an interrupted creation may not have fsynced the directory
             self._disk.sync_folder(str(path.parent))
 
     def set_aside(self, kind: SecretKind, name: str) -> None:
-        """Move a damaged file to quarantine/, so that it can be written again."""
+        """Move a damaged secret to quarantine/, so that it can be written again."""
         path = self._secret_path(kind, name)
         with self._changing, our_errors(path):
             self._disk.rename(str(path), f"{self._path}/quarantine/{name}.{time.time_ns():x}")
             self._disk.sync_folder(str(path.parent))
 
     def replace_document(self, name: str, content: bytes) -> None:
-        """Write a file at the top of the folder, atomically and durably, that only its owner can read.
+        """Atomically and durably write a file at the top of the data directory, readable only by its owner.
 
-        StoreFull: the old content stays.
+        Raises StoreFull if the disk is full, in which case the old content is kept.
         """
         if name in _OWN or name == MARKER_NAME or not _NAME.fullmatch(name):
-            raise ValueError(f"not a document's name: {name!r}")
-        self._place(self._path / name, content)
+            raise ValueError(f"invalid document name: {name!r}")
+        self._write_locked(self._path / name, content)
 
     def keep_copy(self, name: str, content: bytes) -> None:
-        """Write the copy of a document to identity/, atomically and durably. StoreFull: the old one stays."""
-        self._place(self._path / "identity" / name, content)
+        """Atomically and durably write a backup copy of a top-level file to identity/.
+
+        Raises StoreFull if the disk is full, in which case the old copy is kept.
+        """
+        self._write_locked(self._path / "identity" / name, content)
 
     def _secret_path(self, kind: SecretKind, name: str) -> Path:
         if kind not in ("identity", "secrets") or not _NAME.fullmatch(name):
-            raise ValueError(f"not a secret's name: {kind!r}, {name!r}")
+            raise ValueError(f"invalid secret name: {kind!r}, {name!r}")
         return self._path / kind / name
 
-    def _place(self, path: Path, content: bytes) -> None:
+    def _write_locked(self, path: Path, content: bytes) -> None:
         with self._changing, our_errors(path):
-            self._put_in_place(path, content)
+            self._write_atomically(path, content)
 
-    def _put_in_place(self, path: Path, content: bytes) -> None:
+    def _write_atomically(self, path: Path, content: bytes) -> None:
         if not self._open:
-            raise ValueError("the folder is closed")
-        _put_in_place(self._path, path, content, self._disk)
+            raise ValueError("the data directory is closed")
+        _write_atomically(self._path, path, content, self._disk)
 
 
-def _put_in_place(folder: Path, path: Path, content: bytes, disk: Disk) -> None:
-    """Write a file below a node's folder, atomically and durably. Raises OSError."""
-    temporary = f"{folder}/tmp/{path.name}.new"
+def _write_atomically(data_dir: Path, path: Path, content: bytes, disk: Disk) -> None:
+    """Atomically and durably write a file inside a data directory. Raises OSError on failure."""
+    temporary = f"{data_dir}/tmp/{path.name}.new"
     with contextlib.suppress(FileNotFoundError):
         disk.unlink(temporary)
     disk.write_new(temporary, content)
-    if path.is_dir():  # damage has made it, and no file can replace it
-        _set_aside(folder, path)
+    if path.is_dir():  # disk damage turned it into a directory, which rename cannot replace
+        _quarantine(data_dir, path)
     disk.rename(temporary, str(path))
     disk.sync_folder(str(path.parent))
 
 
-def raise_format(folder: Path, number: int, disk: Disk) -> None:
-    """From now on, a program must know this format to use the folder. Durable; a higher format stays.
+def raise_format(data_dir: Path, number: int, disk: Disk) -> None:
+    """Durably raise the marker's format to `number`, so that releases that do not know it refuse the directory.
 
-    Raises OSError. StoreError: the marker is damaged.
+    A higher format is left unchanged. Raises StoreError if the marker is damaged, and OSError if it cannot be written.
     """
-    if (folder / MARKER_NAME).exists():  # otherwise it is not a node's
-        marker = _read_marker(folder)[0]
+    if (data_dir / MARKER_NAME).exists():  # otherwise this is not a node's data directory
+        marker = _read_marker(data_dir)[0]
         if marker.format < number:
-            _set_format(folder, marker, number, disk)
+            _set_format(data_dir, marker, number, disk)
 
 
-def unpacked(folder: Path, disk: Disk) -> None:
-    """This folder has no packs any more, so older programs may use it. Raises OSError, StoreError."""
-    marker = _read_marker(folder)[0]
+def unpacked(data_dir: Path, disk: Disk) -> None:
+    """Lower the marker's format once all packs are gone, so that older releases can use the data directory again.
+
+    Raises StoreError if the marker is damaged, and OSError if it cannot be written.
+    """
+    marker = _read_marker(data_dir)[0]
     if marker.format == PACKED:
-        _set_format(folder, marker, PLAIN, disk)
+        _set_format(data_dir, marker, PLAIN, disk)
 
 
-def _set_format(folder: Path, marker: Marker, number: int, disk: Disk) -> None:
-    for path in (folder / _MARKER_COPY, folder / MARKER_NAME):
-        _put_in_place(folder, path, replace(marker, format=number).encode(), disk)
+def _set_format(data_dir: Path, marker: Marker, number: int, disk: Disk) -> None:
+    for path in (data_dir / _MARKER_COPY, data_dir / MARKER_NAME):
+        _write_atomically(data_dir, path, replace(marker, format=number).encode(), disk)
 
 
 class FolderInUse:
-    """Read-only access to the secrets of a folder that a running node has locked."""
+    """Read-only access to the secrets in a data directory that a running node has locked."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def secret_names(self, kind: SecretKind) -> list[str]:
-        """As `DataFolder.secret_names`."""
+        """Return the sorted file names in identity/ or secrets/. Raises StoreError if they cannot be listed."""
         return secret_names(self.path, kind)
 
     def read_secret(self, kind: SecretKind, name: str) -> bytes:
-        """As `DataFolder.read_secret`."""
+        """Read a secret. Raises StoreError if its file is missing or accessible to other users."""
         return read_private(self.path / kind / name)
 
     def write_secret(self, kind: SecretKind, name: str, content: bytes) -> None:
-        """StoreError: only the node may write."""
-        raise StoreError(f"{self.path} is in use: its node alone writes {kind} there")
+        """Always raise StoreError: only the running node may write secrets."""
+        raise StoreError(f"{self.path} is in use: only the running node may write to {kind}/")
 
 
 def secret_names(path: Path, kind: SecretKind) -> list[str]:
-    """The names of the secrets of this kind in a folder, which may be in use, in order. StoreError."""
+    """Return the sorted file names in identity/ or secrets/ of a data directory, which may be in use.
+
+    Raises StoreError if they cannot be listed.
+    """
     with our_errors(path / kind):
         return sorted(entry.name for entry in os.scandir(path / kind) if _NAME.fullmatch(entry.name))
 
 
 def read_private(path: Path) -> bytes:
-    """Read a file; a damaged one counts as empty. StoreError: it is missing, or other users can access it."""
+    """Read a file that only its owner may access. A damaged file is returned as empty.
+
+    Raises StoreError if the file is missing or accessible to other users.
+    """
     with our_errors(path):
         try:
             content = content_of(path)
         except FileNotFoundError as error:
-            raise StoreError(f"{path} is missing: restore it, or replace this node by a new one") from error
+            raise StoreError(f"{path} is missing: restore it, or replace this node with a new one") from error
         if content and stat.S_IMODE(path.stat().st_mode) & 0o077:
             raise StoreError(
-                f"{path} may be read by other users: run 'chmod 600 {path}', and consider whether somebody has read it"
+                f"{path} is accessible to other users: run 'chmod 600 {path}', and consider whether anyone has read it"
             )
         return content
 
 
 def marker_of(path: Path) -> Marker:
-    """Which node of which cluster a folder belongs to, without opening it. StoreError: it does not say."""
+    """Read a data directory's marker without locking it. Raises StoreError if there is no valid marker."""
     with our_errors(path):
         return _read_marker(path)[0]
 
 
 def _read_marker(path: Path) -> tuple[Marker, bool]:
-    """The marker, and whether it is from the copy because the file itself is damaged."""
+    """Return the marker, and whether it was read from the copy because the original is damaged."""
     try:
         data = content_of(path / MARKER_NAME)
     except (FileNotFoundError, NotADirectoryError) as error:
         if (path / UNFINISHED_NAME).exists():
             raise StoreError(
-                f"{path}: the making of this node was cut off. Run 'dfs-core join' again with the same invitation,"
-                " or remove the folder and begin anew"
+                f"{path}: the creation of this node was interrupted. Run 'dfs-core join' again with the same"
+                " invitation, or remove the directory and start over"
             ) from error
         raise StoreError(
-            f"{path} is not a node's folder, or its disk is not mounted (there is no marker in it)."
-            f" Mount it; for a new node run 'dfs-core init' or 'dfs-core join'{_how_to_restore(path)}"
+            f"{path} is not a node's data directory, or its disk is not mounted (it has no marker file)."
+            f" Mount it; for a new node run 'dfs-core init' or 'dfs-core join'{_restore_advice(path)}"
         ) from error
     try:
         return Marker.decode(data, path / MARKER_NAME), False
@@ -393,40 +414,40 @@ def _read_marker(path: Path) -> tuple[Marker, bool]:
             raise damaged from None
 
 
-def _how_to_restore(path: Path) -> str:
-    """What else to do about a missing marker, if its copy is there."""
+def _restore_advice(path: Path) -> str:
+    """Return advice on restoring a missing marker from its copy, or "" if there is no copy."""
     copy = path / _MARKER_COPY
-    return (
-        f". If only the marker was deleted, 'cp {copy} {path / MARKER_NAME}' brings it back" if copy.is_file() else ""
-    )
+    return f". If only the marker was deleted, 'cp {copy} {path / MARKER_NAME}' restores it" if copy.is_file() else ""
 
 
-def _refuse_used(path: Path) -> None:
-    """StoreError unless a node can be created here. A node's folder that lost its marker is refused, too."""
+def _check_unused(path: Path) -> None:
+    """Raise StoreError unless a node can be created at `path`. A data directory that lost its marker is rejected."""
     try:
-        names = set(os.listdir(path))  # noqa: PTH208 - names are all that is wanted
+        names = set(os.listdir(path))  # noqa: PTH208 - only the names are needed
     except FileNotFoundError:
         return
     except NotADirectoryError as error:
-        raise StoreError(f"{path} is a file; give a folder that is new or empty") from error
+        raise StoreError(f"{path} is a file; choose a new or empty directory") from error
     if MARKER_NAME in names:
-        raise StoreError(f"{path} is a node's folder already; nothing was changed. Start it with 'dfs-core node'")
-    allowed = {*BROUGHT, "node.toml"} | (_OWN | _WRITTEN if UNFINISHED_NAME in names else {LOCK_NAME})
+        raise StoreError(
+            f"{path} is already a data directory; nothing was changed. Start its node with 'dfs-core node'"
+        )
+    allowed = {*BROUGHT, "node.toml"} | (_OWN | _LEFTOVERS if UNFINISHED_NAME in names else {LOCK_NAME})
     foreign = sorted(names - allowed)
     if foreign:
-        raise StoreError(f"{path} is not empty (it holds {foreign[0]!r}); give a folder that is new or empty")
+        raise StoreError(f"{path} is not empty (it contains {foreign[0]!r}); choose a new or empty directory")
 
 
-def _make_folders(path: Path, disk: Disk) -> tuple[Path, ...]:
-    """Create the folder and its parents durably. Returns those that were missing, outermost first."""
-    missing = [folder for folder in (path, *path.parents) if not folder.exists()][::-1]
-    for folder in missing:
-        disk.ensure_folder(str(folder))
+def _make_directories(path: Path, disk: Disk) -> tuple[Path, ...]:
+    """Durably create a directory and its parents. Return the ones that were missing, outermost first."""
+    missing = [directory for directory in (path, *path.parents) if not directory.exists()][::-1]
+    for directory in missing:
+        disk.ensure_folder(str(directory))
     return tuple(missing)
 
 
 def _lock(path: Path) -> int:
-    """Lock the folder and return the open lock file. The kernel releases the lock when the process ends."""
+    """Lock the data directory and return the lock's file descriptor. The lock is released when the process exits."""
     file = _open_lock(path)
     try:
         try:
@@ -434,8 +455,8 @@ def _lock(path: Path) -> int:
         except BlockingIOError as error:
             holder = os.read(file, 20).decode("ascii", "replace").strip()
             who = f"the process {holder}" if holder.isdecimal() else "another process"
-            raise StoreError(f"{path} is in use by {who}: stop it first, or give another folder") from error
-        if not os.path.samestat(os.fstat(file), (path / LOCK_NAME).stat()):  # `take_back` has deleted it meanwhile
+            raise StoreError(f"{path} is in use by {who}: stop it first, or choose another directory") from error
+        if not os.path.samestat(os.fstat(file), (path / LOCK_NAME).stat()):  # `abort_create` has just deleted it
             raise StoreError(f"{path} was in use by another process a moment ago: try again")
         os.ftruncate(file, 0)
         os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
@@ -446,56 +467,57 @@ def _lock(path: Path) -> int:
 
 
 def _open_lock(path: Path) -> int:
-    """Open the lock file. If something else has its name, one process at a time replaces that."""
+    """Open the lock file. If the entry is not a regular file, replace it, one process at a time."""
     try:
         return open_file(path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
     except OSError as error:
         if not is_damage(error):
             raise
-    folder = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    directory = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        fcntl.flock(folder, fcntl.LOCK_EX)
-        _set_aside_if_odd(path, path / LOCK_NAME)
+        fcntl.flock(directory, fcntl.LOCK_EX)
+        _quarantine_unless_regular(path, path / LOCK_NAME)
         return open_file(path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
     finally:
-        os.close(folder)
+        os.close(directory)
 
 
-def _mend_files(path: Path) -> None:
-    """Move to quarantine what has the name of a file and is none, so that it counts as missing, as if deleted.
+def _repair_files(path: Path) -> None:
+    """Repair the known files at the top of a data directory after disk damage.
 
-    Files get access for their owner again, and lose a hole at their end that a wrong size has added.
+    An entry that should be a regular file but is not is quarantined, so that it counts as missing. Regular files get
+    their owner's permissions back, and a trailing hole caused by a corrupt file size is truncated.
     """
     for entry in os.scandir(path):
         if _FILE.fullmatch(entry.name):
             give_access(entry.path)
-            _set_aside_if_odd(path, Path(entry.path))
-            with contextlib.suppress(OSError):  # whoever uses the file finds out
+            _quarantine_unless_regular(path, Path(entry.path))
+            with contextlib.suppress(OSError):  # the code that uses the file will report the error
                 cut_off_hole(entry.path)
-    _set_aside_if_odd(path, path / PACKS_NAME / DELETIONS_NAME)
+    _quarantine_unless_regular(path, path / PACKS_NAME / DELETIONS_NAME)
 
 
-def _set_aside_if_odd(folder: Path, path: Path) -> None:
+def _quarantine_unless_regular(data_dir: Path, path: Path) -> None:
     try:
         check_kind(path)
     except OSError as error:
-        _log.warning("%s is moved to quarantine/: %s", path, error.strerror)
-        _set_aside(folder, path)
+        _log.warning("moving %s to quarantine/: %s", path, error.strerror)
+        _quarantine(data_dir, path)
 
 
-def _set_aside(folder: Path, path: Path) -> None:
-    """Move what has this name, if anything, to quarantine/. Raises OSError."""
-    aside = folder / "quarantine"
-    if path == aside:  # it is no folder itself
-        aside = folder
+def _quarantine(data_dir: Path, path: Path) -> None:
+    """Move `path` to quarantine/ if it exists. Raises OSError on failure."""
+    target = data_dir / "quarantine"
+    if path == target:  # quarantine/ itself is not a directory
+        target = data_dir
     else:
-        aside.mkdir(mode=0o700, exist_ok=True)
+        target.mkdir(mode=0o700, exist_ok=True)
     with contextlib.suppress(FileNotFoundError):
-        path.rename(aside / f"{path.name}.{time.time_ns():x}")
+        path.rename(target / f"{path.name}.{time.time_ns():x}")
 
 
 def _has_copy(path: Path) -> bool:
-    """Whether the copy of the marker can be read. One of a newer release is left alone."""
+    """Return whether the marker has a valid copy. A copy from a newer release counts as valid, so it is kept."""
     try:
         data = content_of(path / _MARKER_COPY)
         Marker.decode(data, path / _MARKER_COPY)
@@ -506,9 +528,9 @@ def _has_copy(path: Path) -> bool:
     return True
 
 
-def _empty(folder: Path) -> None:
-    """Delete the files in a folder."""
-    for entry in os.scandir(folder):
+def _delete_files_in(directory: Path) -> None:
+    """Delete the files in a directory, but not its subdirectories."""
+    for entry in os.scandir(directory):
         if not entry.is_dir(follow_symlinks=False):
             try:
                 os.unlink(entry.path)  # noqa: PTH108 - scandir gives a string
@@ -518,13 +540,14 @@ def _empty(folder: Path) -> None:
 
 # -- The marker: "dfsF1" | check 16 | msgpack map (cluster, node, role, capacity)
 #
-# The check is the start of the BLAKE3 digest of the rest. The digit is the version of the format: a newer program reads
-# all older ones, an older program refuses newer ones.
+# The check is a prefix of the BLAKE3 digest of the rest. The digit is the format version: a release reads all older
+# formats and rejects newer ones.
 #
-# Format 2 has chunks in packs, which an older program would report as lost.
+# Format 2 has chunks in packs, which an older release would report as lost.
 #
-# Format 3 is a vault with a hold, and no other folder. An older program would delete at once what the cluster orders
-# away, also what is held already, so it must not run there. Nothing may lower this format: the hold would end with it.
+# Format 3 is used only by vaults with a deletion hold. An older release would carry out the cluster's deletions
+# immediately, even for chunks that are already held, so it must not run there. Never lower this format: that would
+# end the hold.
 FORMAT = 3
 PLAIN, PACKED, HOLDING = 1, 2, 3
 _PREFIX = b"dfsF"
@@ -540,7 +563,10 @@ class _Document(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Marker:
-    """The node that a folder belongs to. `role` and `capacity` (in bytes) as of its admission."""
+    """The content of the marker file, which identifies a data directory's node and cluster.
+
+    `role` and `capacity` (in bytes) are the values that the node had when it was admitted.
+    """
 
     cluster: ClusterId
     node: NodeId
@@ -549,25 +575,28 @@ class Marker:
     format: int = PLAIN
 
     def encode(self) -> bytes:
-        """The content of the marker file."""
+        """Return the bytes of the marker file."""
         body = msgspec.msgpack.encode(_Document(self.cluster.digest, self.node.digest, self.role, self.capacity))
-        return _PREFIX + str(self.format).encode() + _check(body, self.format) + body
+        return _PREFIX + str(self.format).encode() + _checksum(body, self.format) + body
 
     @classmethod
     def decode(cls, data: bytes, path: Path) -> Marker:
-        """Decode a marker file. `path` is used in messages. StoreError: it is damaged or from a newer dfs."""
+        """Decode a marker file. Raises StoreError, naming `path`, if it is damaged or from a newer dfs."""
         damaged = StoreError(
-            advised(f"{path} is damaged. Check the disk; if only this file is, restore it from a backup", BEGIN_ANEW())
+            advised(
+                f"{path} is damaged. Check the disk; if no other file is affected, restore it from a backup",
+                BEGIN_ANEW(),
+            )
         )
         number = _format(data)
         if not number:
             raise damaged
         if number > FORMAT:
             raise StoreError(
-                f"{path} was written by a newer dfs (format {number}, this one knows up to {FORMAT}): upgrade dfs"
+                f"{path} was written by a newer dfs (format {number}; this one supports up to {FORMAT}): upgrade dfs"
             )
         body = data[len(_PREFIX) + 1 + _CHECK_BYTES :]
-        if data[len(_PREFIX) + 1 :][:_CHECK_BYTES] != _check(body, number):
+        if data[len(_PREFIX) + 1 :][:_CHECK_BYTES] != _checksum(body, number):
             raise damaged
         try:
             found = msgspec.msgpack.decode(body, type=_Document)
@@ -577,11 +606,11 @@ class Marker:
 
 
 def _format(data: bytes) -> int:
-    """The format that a marker file gives; 0 if it is no marker."""
+    """Return the format version in the bytes of a marker file, or 0 if they are not a marker."""
     digit = data[len(_PREFIX) : len(_PREFIX) + 1]
     return int(digit) if data.startswith(_PREFIX) and digit.isdigit() else 0
 
 
-def _check(body: bytes, number: int) -> bytes:
-    """From format 2 on it includes the format, so that a flipped bit makes no folder one of another format."""
+def _checksum(body: bytes, number: int) -> bytes:
+    """Return the marker's checksum. From format 2 on it covers the format digit, to detect a bit flip there."""
     return blake3(body if number == PLAIN else b"%d" % number + body).digest(_CHECK_BYTES)

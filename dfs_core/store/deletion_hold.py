@@ -1,14 +1,15 @@
-"""The hold of a vault: chunks that it is ordered to delete stay for a time that only its own machine decides.
+"""A vault's deletion hold: deleted chunks are kept for a period that only the vault's own machine controls.
 
-Whoever controls the cluster, with an operator's laptop or all full nodes, can order chunks away. A vault obeys at once
-as far as the cluster can tell: `has`, `which`, `list`, `get` and the count no longer know the chunk. But its bytes stay
-where they are until the hold has passed, and only `recall` reads them. Storing the chunk again takes it back.
+An attacker who controls the cluster, through an operator's laptop or all full nodes, can order chunks to be deleted. To
+the cluster, a vault appears to obey immediately: `has`, `which`, `list`, `get` and the counts no longer include the
+chunk. But its bytes stay in place until the hold expires, and only `recall` reads them. Storing the chunk again cancels
+its hold.
 
-`HoldingStore` wraps any chunk store, so files and object storage need nothing of their own for this.
+`DeletionHoldStore` wraps any chunk store, so the local and object storage backends need no support for this.
 
-    delete   note the chunk as held, on disk                       a crash before: it is still stored
-    put      store or verify the bytes, then strike out the note   a crash in between: it is still held
-    free     delete the bytes, then strike out the note            a crash in between: they are deleted again
+    delete   durably record the chunk as held                    crash before: it is still stored
+    put      store or verify the bytes, then remove the record   crash in between: it is still held
+    free     delete the bytes, then remove the record            crash in between: they are deleted again
 """
 
 from __future__ import annotations
@@ -32,25 +33,29 @@ from dfs_core.store.snapshot_arrivals import Noted
 
 FREED_AT_ONCE = 64
 LOOK_S = 10.0
-# Saving the running time wakes a resting disk. So a kill loses an hour of it, or an eighth of the time since the start.
+# Saving the running time wakes a spun-down disk, so it is done rarely. Killing the vault loses up to an hour of running
+# time, or an eighth of the time since the start.
 LOST_S_MIN, LOST_S_MAX = 3600.0, 6 * 3600.0
 _log = logging.getLogger(__name__)
 
 
 class HoldingStore(ChunkStore):
-    """Call `run`, or nothing is ever freed."""
+    """A chunk store wrapper that delays deletions until the vault's deletion hold has expired.
+
+    The owner must keep `run` running, or held chunks are never freed.
+    """
 
     def __init__(self, store: ChunkStore, index: HeldIndex, clock: Clock, *, ceiling_bytes: int | None = None) -> None:
-        """`store` and `index` are closed with this one. `ceiling_bytes`: the highest capacity that may be set."""
+        """`close` also closes `store` and `index`. `ceiling_bytes` is the highest capacity that may be set."""
         self._store, self.index, self._clock, self.ceiling_bytes = store, index, clock, ceiling_bytes
         self._up_before_s, self._started_at = index.up_s, clock.now()
-        self._wall_ahead_s: float | None = None  # of the running time, when that was last saved
-        self._arrived: dict[Address, float] = {}  # not saved yet; a crash makes these chunks count as old
-        self._freeing = asyncio.Lock()  # a chunk must not be stored again while its bytes are deleted
+        self._wall_ahead_s: float | None = None  # wall clock minus running time, at the last save
+        self._arrived: dict[Address, float] = {}  # arrival times not saved yet; after a crash these chunks count as old
+        self._freeing = asyncio.Lock()  # a chunk must not be stored again while its bytes are being deleted
 
     @property
     def up_s(self) -> float:
-        """The running time of this vault."""
+        """The vault's running time in seconds, summed over all its starts."""
         return self._up_before_s + self._clock.now() - self._started_at
 
     # -- deleting and storing
@@ -59,7 +64,7 @@ class HoldingStore(ChunkStore):
         return (await self.delete_many([address]))[0]
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
-        await self._store.settle(addresses)  # also what was to be synced later
+        await self._store.settle(addresses)  # include chunks whose fsync was deferred
         found: dict[Address, int] = {}
         existed = []
         for address in addresses:
@@ -72,7 +77,7 @@ class HoldingStore(ChunkStore):
         return existed
 
     async def _size_of(self, address: Address) -> int | None:
-        """None: it is not stored, or held already."""
+        """Return the chunk's size, or None if it is not stored or is already held."""
         before = int.from_bytes(address.digest, "big") - 1
         after = Address(before.to_bytes(Address.size, "big")) if before >= 0 else None
         page = await self.list_bucket(address.bucket, after, 1)
@@ -87,7 +92,7 @@ class HoldingStore(ChunkStore):
             new, was_held = await self._store.put(address, data, verify=verify), False
         if new:
             self._arrived.setdefault(address, self.up_s)
-        await self._note_root(address, data)
+        await self._record_if_root(address, data)
         return new or was_held
 
     async def put_many(self, chunks: Sequence[tuple[Address, Buffer]], *, verify: bool = True) -> list[bool]:
@@ -96,7 +101,7 @@ class HoldingStore(ChunkStore):
         stored = await self._store.put_many(chunks, verify=verify)
         for address, data in compress(chunks, stored):
             self._arrived.setdefault(address, self.up_s)
-            await self._note_root(address, data)
+            await self._record_if_root(address, data)
         return stored
 
     async def put_unsynced(self, address: Address, data: Buffer) -> bool:
@@ -105,26 +110,26 @@ class HoldingStore(ChunkStore):
         new = await self._store.put_unsynced(address, data)
         if new:
             self._arrived.setdefault(address, self.up_s)
-            await self._note_root(address, data)
+            await self._record_if_root(address, data)
         return new
 
-    async def _note_root(self, address: Address, data: Buffer) -> None:
-        """Note the root of a catalog snapshot, with which everything else is found."""
+    async def _record_if_root(self, address: Address, data: Buffer) -> None:
+        """Record the chunk's arrival if it is the root of a catalog snapshot. Recovery starts from these roots."""
         if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
             size_bytes = memoryview(data).nbytes
             await asyncio.to_thread(self.index.add_root, address, size_bytes, self.up_s, self._clock.wall())
 
-    async def note_older_roots(self, noted: Mapping[Address, Noted]) -> None:
-        """Note the arrivals of snapshots that came earlier, if they are here."""
-        roots, now_s = list(noted), self._clock.wall()
+    async def note_older_roots(self, arrivals: Mapping[Address, Noted]) -> None:
+        """Record the earlier arrival times of snapshot roots, skipping roots that this vault does not have."""
+        roots, now_s = list(arrivals), self._clock.wall()
         here = compress(roots, await self._store.which(roots))
-        arrived = [(root, self.up_s - max(0.0, now_s - noted[root].wall_s), noted[root]) for root in here]
+        arrived = [(root, self.up_s - max(0.0, now_s - arrivals[root].wall_s), arrivals[root]) for root in here]
         await asyncio.to_thread(self.index.add_roots, arrived)
 
     async def take_over_notes(self) -> None:
-        """Let a new index know the arrivals that were noted before the old one was lost."""
-        if noted := await asyncio.to_thread(self.index.compare_notes):
-            await self.note_older_roots(noted)
+        """Add snapshot roots that the index lacks from the arrival files, for example after the index was lost."""
+        if arrivals := await asyncio.to_thread(self.index.compare_notes):
+            await self.note_older_roots(arrivals)
 
     async def settle(self, addresses: Sequence[Address]) -> None:
         await self._store.settle(addresses)
@@ -145,8 +150,8 @@ class HoldingStore(ChunkStore):
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
         await self._check_stored(address)
         data = await self._store.get(address, verify=verify)
-        with suppress(StoreError):  # a full disk must not keep anybody from reading
-            await self._note_root(address, data)  # it may be older than the index; scrubbing reads every chunk
+        with suppress(StoreError):  # a full disk must not prevent reads
+            await self._record_if_root(address, data)  # it may predate the index; scrub reads every chunk
         return data
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
@@ -181,7 +186,7 @@ class HoldingStore(ChunkStore):
         return await self._store.which_packed(addresses)
 
     async def list_packed(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
-        return await self._store.list_packed(after, limit)  # `get` does not find what is held
+        return await self._store.list_packed(after, limit)  # includes held chunks, which `get` rejects
 
     async def list_bucket(self, bucket: int, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         found: list[tuple[Address, int]] = []
@@ -205,20 +210,20 @@ class HoldingStore(ChunkStore):
             after = page[-1][0]
         return found[:limit]
 
-    # -- the whole
+    # -- the whole chunk store
 
     def set_capacity(self, capacity_bytes: int) -> None:
-        """As `ChunkStore.set_capacity`, up to the ceiling: otherwise an attacker could let a vault fill its disk."""
+        """Change the capacity, but not beyond `ceiling_bytes`: otherwise an attacker could fill the vault's disk."""
         ceiling_bytes = capacity_bytes if self.ceiling_bytes is None else self.ceiling_bytes
         self._store.set_capacity(min(capacity_bytes, ceiling_bytes))
 
     async def usage(self) -> Usage:
-        """What is held takes space, but is not stored."""
-        all_of_it, held = await self._store.usage(), self.index.held
+        """Return the usage. Held chunks reduce the free space, but are counted separately from stored chunks."""
+        total, held = await self._store.usage(), self.index.held
         return replace(
-            all_of_it,
-            chunks=max(0, all_of_it.chunks - held.chunks),
-            stored_bytes=max(0, all_of_it.stored_bytes - held.size_bytes),
+            total,
+            chunks=max(0, total.chunks - held.chunks),
+            stored_bytes=max(0, total.stored_bytes - held.size_bytes),
             held_chunks=held.chunks,
             held_bytes=held.size_bytes,
         )
@@ -230,14 +235,17 @@ class HoldingStore(ChunkStore):
         try:
             await self.save()
         except StoreError as error:
-            _log.warning("the last seconds of running time were not saved, so chunks are held longer: %s", error)
+            _log.warning("cannot save the vault's running time, so deletion holds will last longer: %s", error)
         await asyncio.to_thread(self.index.close)
         await self._store.close()
 
     # -- time
 
     async def run(self, freed: Callable[[int], None]) -> None:
-        """Let time pass, and delete chunks after their hold, for ever. `freed` is called with their number."""
+        """Periodically save the running time and delete chunks whose hold has expired, until cancelled.
+
+        `freed` is called with the number of chunks after each round that deletes some.
+        """
         while True:
             await self._clock.sleep(LOOK_S)
             try:
@@ -245,15 +253,15 @@ class HoldingStore(ChunkStore):
                     continue
                 await self.save()
             except StoreError as error:
-                _log.warning("the running time of this vault is not saved: %s", error)
-            try:  # also on a full disk, which needs it most
+                _log.warning("cannot save the vault's running time: %s", error)
+            try:  # even if saving failed: a full disk needs this most
                 if deleted := await self.free():
                     freed(deleted)
             except StoreError as error:
-                _log.warning("chunks are held longer: %s", error)
+                _log.warning("cannot delete chunks whose deletion hold has expired; will retry: %s", error)
 
     async def _must_save(self) -> bool:
-        """Whether there is a reason to write: the disk of a vault where nothing happens may rest."""
+        """Return whether the index needs a write now. An idle vault avoids writes so that its disk can spin down."""
         up_s, wall_s = self.up_s, self._clock.wall()
         if self._arrived or self._wall_ahead_s is None or abs(wall_s - up_s - self._wall_ahead_s) > JUMP_S:
             return True
@@ -262,7 +270,7 @@ class HoldingStore(ChunkStore):
         return self.index.held.chunks > 0 and await asyncio.to_thread(self.index.next_due) <= up_s
 
     async def save(self) -> None:
-        """Save the running time, and when chunks arrived. StoreError."""
+        """Save the running time and the arrival times of new chunks. Raises StoreError if the write fails."""
         arrived, self._arrived = self._arrived, {}
         up_s, wall_s = self.up_s, self._clock.wall()
         try:
@@ -273,7 +281,10 @@ class HoldingStore(ChunkStore):
         self._wall_ahead_s = wall_s - up_s
 
     async def free(self) -> int:
-        """Delete the chunks whose hold has ended, and return their number. StoreError: the rest is tried again."""
+        """Delete the chunks whose hold has expired, and return how many there were.
+
+        Raises StoreError if a deletion fails; the next call retries the remaining chunks.
+        """
         deleted = 0
         while True:
             async with self._freeing:

@@ -1,12 +1,12 @@
-"""`held.sqlite` of a vault: which chunks it still has although it was ordered to delete them, and when chunks arrived.
+"""A vault's `held.sqlite`: the chunks under a deletion hold, and the arrival times of chunks and snapshots.
 
-All times are *running time*: seconds during which this vault ran, by its monotonic clock, added up over its starts. It
-is saved every few seconds, so a killed vault loses some, and no start adds any: what is held is never held shorter.
-Wall clocks play no part. `clock` only notes from time to time what the wall clock said, to translate a date that the
-owner gives.
+All times are *running time*: the seconds for which this vault has run, measured by its monotonic clock and summed over
+all its starts. It is saved periodically, so a killed vault loses some, and a start never adds any. A hold can therefore
+last longer than configured, but never shorter. Wall clocks do not affect holds. The table `clock` samples the wall
+clock only so that a date given by the vault's owner can be converted to running time.
 
-If this file is lost or damaged, nothing else is: the chunks are where they were. The cluster then finds them again,
-orders them away once more, and their hold starts anew. The arrivals of catalog snapshots have a second record
+If this file is lost or damaged, no data is lost: the chunks are still in place. The cluster finds them, deletes them
+once more, and their hold starts again. The arrivals of catalog snapshots are also recorded in separate files
 (`snapshot_arrivals.py`).
 """
 
@@ -38,15 +38,15 @@ _SCHEMA = (
     "CREATE TABLE held (address BLOB PRIMARY KEY, size INTEGER NOT NULL, since_s REAL NOT NULL) STRICT, WITHOUT ROWID",
     "CREATE INDEX held_since ON held (since_s)",
     "CREATE TABLE arrived (address BLOB PRIMARY KEY, up_s REAL NOT NULL) STRICT, WITHOUT ROWID",
-    # the roots of catalog snapshots, with which everything else is found
+    # the root chunks of catalog snapshots, from which recovery starts
     "CREATE TABLE root (address BLOB PRIMARY KEY, size INTEGER NOT NULL, up_s REAL NOT NULL, wall_s REAL NOT NULL)"
     " STRICT, WITHOUT ROWID",
 )
 _log = logging.getLogger(__name__)
-_SINCE_EVER_S = -1.0  # before any running time
-_RELEASED_S = -1e12  # held for so long that it is due at once
-_CLOCK_S = 3600.0  # how often the wall clock is noted
-JUMP_S = 30.0  # and whenever it moved by more than this against the running time
+_BEFORE_START_S = -1.0  # earlier than any running time
+_RELEASED_S = -1e12  # so long ago that the hold has already expired
+_CLOCK_SAMPLE_S = 3600.0  # the wall clock is sampled at this interval …
+JUMP_S = 30.0  # … and whenever it jumps by more than this relative to the running time
 
 
 class Held(NamedTuple):
@@ -55,51 +55,54 @@ class Held(NamedTuple):
 
 
 class Root(NamedTuple):
-    """The root of a catalog snapshot that a vault has, and when it arrived there."""
+    """The root chunk of a catalog snapshot on a vault, and when it arrived there."""
 
     address: Address
     size_bytes: int
-    age_s: float  # running time of the vault since then
-    wall_s: float  # what its wall clock said
+    age_s: float  # the vault's running time since the arrival
+    wall_s: float  # the time of arrival by the vault's wall clock
 
 
 class HeldIndex(SharedFile):
-    """All methods block and may be called from any thread. Changes are on disk when the call returns.
+    """The database of a vault's deletion hold: held chunks, arrival times, and the running time.
 
-    StoreFull: the disk is full and nothing was changed. StoreError.
+    All methods do blocking I/O and may be called from any thread. Changes are durable when the call returns. They raise
+    StoreFull, without changing anything, if the disk is full, and StoreError if the file is unusable.
     """
 
     def __init__(self, path: Path) -> None:
-        """Open or create the file. StoreError: it cannot be used."""
+        """Open or create the file. Raises StoreError if it is unusable."""
         super().__init__(path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=_SCHEMA)
         self.notes = ArrivalNotes(path.parent)
         with self.reading() as connection:
             run = connection.execute
             self.up_s: float
-            self.hold_s: float | None  # None: never set
+            self.hold_s: float | None  # None if never set
             self.up_s, self.hold_s = run("SELECT up_s, hold_s FROM life").fetchone()
-            # the newest known snapshot, and when this vault heard of it
+            # the newest known snapshot, and the running time at which this vault learned of it
             self.snapshot, self.snapshot_s = run("SELECT snapshot, snapshot_s FROM life").fetchone()
             self.held = Held(*run("SELECT count(*), ifnull(sum(size), 0) FROM held").fetchone())
 
     @contextmanager
     def _changing(self) -> Iterator[list[Held]]:
-        """A transaction. What the block adds to the list is added to the totals."""
-        moved: list[Held] = []
+        """Run a transaction. Counts that the caller appends to the yielded list are added to `held` after the
+        commit.
+        """
+        deltas: list[Held] = []
         with self.reading() as connection:
             with transaction(connection):
-                yield moved
-            self.held = Held(*map(sum, zip(self.held, *moved, strict=True)))
+                yield deltas
+            self.held = Held(*map(sum, zip(self.held, *deltas, strict=True)))
 
     def set_hold(self, hold_s: float) -> None:
-        """Remember how long chunks are held, in case the settings are lost."""
+        """Save the duration of the hold, so that it survives the loss of the node's settings."""
         if hold_s != self.hold_s:
             with self._changing():
                 self._connection.execute("UPDATE life SET hold_s = ?", (hold_s,))
             self.hold_s = hold_s
 
     def set_snapshot(self, number: int, up_s: float) -> None:
-        """Note that another snapshot is the newest one now."""
+        """Record that snapshot `number` is the newest, as of running time `up_s`. Does nothing if already recorded."""
         if number != self.snapshot:
             with self._changing():
                 self._connection.execute("UPDATE life SET snapshot = ?, snapshot_s = ?", (number, up_s))
@@ -108,45 +111,46 @@ class HeldIndex(SharedFile):
     # -- time
 
     def save_time(self, up_s: float, wall_s: float, arrived: Mapping[Address, float]) -> None:
-        """Save the running time, and when chunks arrived; the first arrival of a chunk counts."""
+        """Save the running time and the arrival times of chunks. Only a chunk's first arrival is kept."""
         rows = [(address.digest, at_s) for address, at_s in arrived.items()]
         with self._changing():
             run = self._connection.execute
             run("UPDATE life SET up_s = ?", (up_s,))
             self._connection.executemany("INSERT OR IGNORE INTO arrived VALUES (?, ?)", rows)
             last = run("SELECT up_s, wall_s FROM clock ORDER BY up_s DESC LIMIT 1").fetchone()
-            if last is None or up_s - last[0] >= _CLOCK_S or abs(wall_s - last[1] - (up_s - last[0])) > JUMP_S:
+            if last is None or up_s - last[0] >= _CLOCK_SAMPLE_S or abs(wall_s - last[1] - (up_s - last[0])) > JUMP_S:
                 run("INSERT OR REPLACE INTO clock VALUES (?, ?)", (up_s, wall_s))
         self.up_s = up_s
 
     def up_at(self, wall_s: float) -> float:
-        """The running time at a date by the wall clock.
+        """Convert a wall clock time to the vault's running time.
 
-        If the wall clock was set and showed it several times, the last time counts: what arrived later certainly did.
+        If the wall clock was adjusted and showed that time more than once, use the last occurrence: a chunk that
+        arrived after that certainly arrived after `wall_s`.
         """
         with self.reading():
-            noted = self._connection.execute("SELECT up_s, wall_s FROM clock ORDER BY up_s DESC").fetchall()
+            samples = self._connection.execute("SELECT up_s, wall_s FROM clock ORDER BY up_s DESC").fetchall()
         after_s = self.up_s
         found_s = 0.0
-        for up_s, shown_s in noted:
+        for up_s, shown_s in samples:
             found_s = max(found_s, min(after_s, up_s + wall_s - shown_s))
             if shown_s <= wall_s:
                 break
             after_s = up_s
         return found_s
 
-    # -- what is held
+    # -- held chunks
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
-        """Which of these chunks are held."""
+        """Return for each of `addresses` whether the chunk is held."""
         if not self.held.chunks:
             return [False] * len(addresses)
         with self.reading():
-            ask = "SELECT 1 FROM held WHERE address = ?"
-            return [self._connection.execute(ask, (each.digest,)).fetchone() is not None for each in addresses]
+            query = "SELECT 1 FROM held WHERE address = ?"
+            return [self._connection.execute(query, (each.digest,)).fetchone() is not None for each in addresses]
 
     def page(self, after: bytes, limit: int) -> list[Address]:
-        """Up to `limit` held chunks after this address."""
+        """Return up to `limit` addresses of held chunks following the digest `after`, in address order."""
         with self.reading():
             rows = self._connection.execute(
                 "SELECT address FROM held WHERE address > ? ORDER BY address LIMIT ?", (after, limit)
@@ -154,35 +158,35 @@ class HeldIndex(SharedFile):
         return [Address(digest) for (digest,) in rows]
 
     def hold(self, chunks: Mapping[Address, int], since_s: float) -> None:
-        """Hold these chunks, with their sizes, from now on. Those that are held already stay as they are."""
+        """Start a hold at running time `since_s` for `chunks` (address to size). Existing holds are not changed."""
         run = self._connection.execute
-        with self._changing() as moved:
+        with self._changing() as deltas:
             for address, size_bytes in chunks.items():
                 if run("SELECT 1 FROM held WHERE address = ?", (address.digest,)).fetchone() is None:
                     run("INSERT INTO held VALUES (?, ?, ?)", (address.digest, size_bytes, since_s))
-                    moved.append(Held(1, size_bytes))
+                    deltas.append(Held(1, size_bytes))
 
     def take_back(self, addresses: Sequence[Address]) -> list[bool]:
-        """Hold these chunks no longer, because they were stored again. Returns which were held."""
-        with self._changing() as moved:
-            return [self._remove(address, moved) for address in addresses]
+        """Cancel the hold on chunks that were stored again. Return for each chunk whether it was held."""
+        with self._changing() as deltas:
+            return [self._remove(address, deltas) for address in addresses]
 
-    def _remove(self, address: Address, moved: list[Held]) -> bool:
+    def _remove(self, address: Address, deltas: list[Held]) -> bool:
         row = self._connection.execute("SELECT size FROM held WHERE address = ?", (address.digest,)).fetchone()
         if row is None:
             return False
         self._connection.execute("DELETE FROM held WHERE address = ?", (address.digest,))
-        moved.append(Held(-1, -row[0]))
+        deltas.append(Held(-1, -row[0]))
         return True
 
     def next_due(self) -> float:
-        """The running time at which the next hold ends; infinity if nothing is held."""
+        """Return the running time at which the next hold expires, or infinity if no chunk is held."""
         with self.reading():
             (since_s,) = self._connection.execute("SELECT min(since_s) FROM held").fetchone()
         return math.inf if since_s is None else float(since_s) + (self.hold_s or 0.0)
 
     def due(self, up_s: float, limit: int) -> list[Address]:
-        """Chunks whose hold has ended at this running time, those that were ordered away first."""
+        """Return up to `limit` chunks whose hold has expired at running time `up_s`, longest held first."""
         with self.reading():
             rows = self._connection.execute(
                 "SELECT address FROM held WHERE since_s <= ? ORDER BY since_s LIMIT ?",
@@ -191,80 +195,84 @@ class HeldIndex(SharedFile):
         return [Address(digest) for (digest,) in rows]
 
     def forget(self, addresses: Sequence[Address]) -> None:
-        """These chunks are deleted."""
-        with self._changing() as moved:
+        """Remove all records of these chunks, after their bytes have been deleted."""
+        with self._changing() as deltas:
             for address in addresses:
-                self._remove(address, moved)
+                self._remove(address, deltas)
                 self._connection.execute("DELETE FROM arrived WHERE address = ?", (address.digest,))
-                gone = "DELETE FROM root WHERE address = ? RETURNING 1"
-                if self._connection.execute(gone, (address.digest,)).fetchall():
+                delete_root = "DELETE FROM root WHERE address = ? RETURNING 1"
+                if self._connection.execute(delete_root, (address.digest,)).fetchall():
                     self.notes.remove(address)
 
     def chosen(self, deleted_s: float | None = None, arrived_s: float | None = None, *, release: bool = False) -> Held:
-        """What was ordered away after one running time, and had arrived after another. None: at any time.
+        """Count the held chunks that were deleted after `deleted_s` and arrived after `arrived_s`.
 
-        A chunk whose arrival is not known counts as old. `release`: what was chosen is due now.
+        Both are running times; None means no limit. A chunk with an unknown arrival time counts as old. If `release` is
+        set, the hold on the matching chunks expires immediately.
         """
-        which, times = "since_s > ?", [_SINCE_EVER_S if deleted_s is None else max(deleted_s, _SINCE_EVER_S)]
+        condition, times = "since_s > ?", [_BEFORE_START_S if deleted_s is None else max(deleted_s, _BEFORE_START_S)]
         if arrived_s is not None:
-            which += " AND address IN (SELECT address FROM arrived WHERE up_s > ?)"
+            condition += " AND address IN (SELECT address FROM arrived WHERE up_s > ?)"
             times.append(arrived_s)
         with self._changing():
             run = self._connection.execute
-            found = Held(*run(f"SELECT count(*), ifnull(sum(size), 0) FROM held WHERE {which}", times).fetchone())
+            found = Held(*run(f"SELECT count(*), ifnull(sum(size), 0) FROM held WHERE {condition}", times).fetchone())
             if release:
-                run(f"UPDATE held SET since_s = ? WHERE {which}", (_RELEASED_S, *times))
+                run(f"UPDATE held SET since_s = ? WHERE {condition}", (_RELEASED_S, *times))
         return found
 
     def by_day(self) -> list[tuple[int, Held]]:
-        """What was ordered away by its age in days of running time, the newest first."""
+        """Return the counts of held chunks grouped by days of running time since their deletion, newest first."""
         with self.reading():
             rows = self._connection.execute(
                 "SELECT CAST((life.up_s - since_s) / 86400 AS INTEGER) AS day, count(*), sum(size) FROM held, life"
                 " WHERE since_s > ? GROUP BY day ORDER BY day",
-                (_SINCE_EVER_S,),
+                (_BEFORE_START_S,),
             ).fetchall()
         return [(day, Held(chunks, size_bytes)) for day, chunks, size_bytes in rows]
 
     # -- catalog snapshots
 
     def add_root(self, root: Address, size_bytes: int, up_s: float, wall_s: float) -> None:
-        """Note the arrival of a snapshot's root; the first one counts, also if it is told later."""
+        """Record the arrival of a snapshot root. The earliest arrival time wins, even if it is reported later."""
         self.add_roots([(root, up_s, Noted(size_bytes, wall_s))])
 
     def add_roots(self, arrived: Iterable[tuple[Address, float, Noted]]) -> None:
-        """As `add_root`, for several roots with the running times of their arrivals."""
+        """Record the arrivals of several snapshot roots, each given as (address, running time, arrival)."""
         with self._changing():
             run = self._connection.execute
-            for root, up_s, noted in arrived:
+            for root, up_s, arrival in arrived:
                 known = run("SELECT up_s FROM root WHERE address = ?", (root.digest,)).fetchone()
                 if known is None or up_s < known[0]:
-                    run("INSERT OR REPLACE INTO root VALUES (?, ?, ?, ?)", (root.digest, noted[0], up_s, noted[1]))
-                    self.notes.add(root, noted)
+                    run("INSERT OR REPLACE INTO root VALUES (?, ?, ?, ?)", (root.digest, arrival[0], up_s, arrival[1]))
+                    self.notes.add(root, arrival)
 
     def compare_notes(self) -> dict[Address, Noted]:
-        """The roots that only the second record has. It gets those that it lacks."""
-        noted = self.notes.read()
+        """Write the arrival files that are missing, and return the roots that have a file but are not in this index."""
+        on_disk = self.notes.read()
         with self.reading():
             rows = self._connection.execute("SELECT address, size, wall_s FROM root").fetchall()
         known = {Address(digest): Noted(size_bytes, wall_s) for digest, size_bytes, wall_s in rows}
-        for root in known.keys() - noted.keys():
+        for root in known.keys() - on_disk.keys():
             self.notes.add(root, known[root])
-        return {root: noted[root] for root in noted.keys() - known.keys()}
+        return {root: on_disk[root] for root in on_disk.keys() - known.keys()}
 
     def oldest_root(self) -> float:
-        """When the oldest root arrived, by the wall clock; 0: there is none."""
+        """Return the wall clock time at which the oldest snapshot root arrived, or 0 if there is none."""
         with self.reading():
             row = self._connection.execute("SELECT wall_s FROM root ORDER BY up_s LIMIT 1").fetchone()
         return row[0] if row else 0.0
 
 
 def open_held(path: Path) -> HeldIndex:
-    """The index at `path`. A damaged one is moved to quarantine and begun anew. StoreError."""
+    """Open the index at `path`. A damaged index is quarantined and replaced by an empty one.
+
+    Raises StoreError if the file is unusable for another reason.
+    """
     try:
         return HeldIndex(path)
     except FileDamaged as error:
-        _log.error("what was held counts as stored again: %s", error)
+        _log.error("the deletion hold index is damaged, so held chunks count as stored again: %s", error)
         with our_errors(path):
             for name in (path.name, f"{path.name}-wal", f"{path.name}-shm"):
                 with suppress(FileNotFoundError):
@@ -274,7 +282,10 @@ def open_held(path: Path) -> HeldIndex:
 
 
 def read_roots(path: Path, skip: int = 0, limit: int = -1) -> list[Root]:
-    """The roots in the file at `path`, which a node may have open, the newest first. StoreError."""
+    """Return the snapshot roots in the index at `path`, newest first. A running node may have the file open.
+
+    Raises StoreError if the file cannot be read.
+    """
     with closing(open_readonly(path, marker=MARKER, schema_version=SCHEMA_VERSION)) as connection, translated(path):
         rows = connection.execute(
             "SELECT address, size, life.up_s - root.up_s, wall_s FROM root, life"

@@ -1,4 +1,4 @@
-"""Writes the chunks in packs as files again, as older releases store all chunks."""
+"""Rewrite packed chunks as one file each, so that releases without packs can use the data directory."""
 
 from __future__ import annotations
 
@@ -13,30 +13,32 @@ from dfs_core.store.local_backend import ChunkFolder
 
 
 def downgrade(path: Path) -> int:
-    """Make a stopped node's folder usable for older releases. Returns the number of chunks that were in packs.
+    """Make a stopped node's data directory usable by older releases. Return the number of chunks that were in packs.
 
-    Damaged chunks are moved to quarantine. An interrupted call can be repeated. StoreError: the folder is in use, or
-    there is not enough space. InvalidInput: it is that of a vault with a hold.
+    Damaged chunks are quarantined. An interrupted call can be repeated. Raises StoreError if the directory is in use or
+    there is not enough space, and InvalidInput if it belongs to a vault with a deletion hold.
     """
     disk = Disk()
-    with DataFolder.open(path) as folder:
-        if folder.marker.format == HOLDING:
+    with DataFolder.open(path) as data_dir:
+        if data_dir.marker.format == HOLDING:
             raise InvalidInput(
-                f"{path} is that of a vault with a hold: an older release would delete at once what it holds. Let a new"
-                " vault of that release join instead"
+                f"{path} belongs to a vault with a deletion hold: an older release would delete the held chunks"
+                " immediately. Join a new vault that runs that release instead"
             )
-        chunks = ChunkFolder(folder.path, capacity_bytes=None, durability="relaxed", disk=disk)  # synced once a pack
+        chunks = ChunkFolder(
+            data_dir.path, capacity_bytes=None, durability="relaxed", disk=disk
+        )  # flushed once per pack
         chunks.open()
         count = chunks.packs.held.chunks
 
-        def keep(address: Address, data: bytes) -> None:
+        def write_as_file(address: Address, data: bytes) -> None:
             try:
                 chunks.files.put(address, data, True)
             except ChunkCorrupt:
                 chunks.files.keep_damaged(address, data)
 
-        with our_errors(folder.path):
-            chunks.packs.give_back(keep, lambda: disk.sync_below(str(folder.path)))
+        with our_errors(data_dir.path):
+            chunks.packs.give_back(write_as_file, lambda: disk.sync_below(str(data_dir.path)))
             chunks.close()
-            unpacked(folder.path, disk)
+            unpacked(data_dir.path, disk)
     return count

@@ -1,8 +1,8 @@
-"""Durable changes to files, and a reserve of disk space.
+"""Durable file operations, and a file that reserves disk space for emergencies.
 
-`Disk` contains the steps of every durable change: create a file, write and sync it; rename or link it to its name; sync
-the folder that contains the name. Tests replace it to record the steps, replay every crash (docs/store.md, "Crash
-points") and make single steps fail.
+`Disk` provides the steps of every durable change: create, write and fsync a file; rename or link it to its final name;
+fsync the directory that contains the name. Tests subclass it to record the steps, replay every possible crash
+(docs/store.md, "Recovery after a crash or damage") and make individual steps fail.
 """
 
 from __future__ import annotations
@@ -20,17 +20,21 @@ from dfs_core.store.base import Buffer
 
 
 class Disk:
-    """The first methods are single steps, the last three combine them. All block and raise OSError."""
+    """The file system operations of the chunk store, in one class so that tests can record them or make them fail.
+
+    The first methods are single steps, and those from `write_new` on combine them. All do blocking I/O and raise
+    OSError.
+    """
 
     def make_folder(self, path: str) -> None:
         os.mkdir(path, 0o700)
 
     def create(self, path: str) -> int:
-        """Create a file that only its owner can read, and open it for writing. FileExistsError: it exists."""
+        """Create a file that only its owner can read, and open it for writing. Raises FileExistsError if it exists."""
         return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 
     def reopen(self, path: str) -> int:
-        """Open an existing file, to sync it."""
+        """Open an existing file for writing or fsync."""
         return os.open(path, os.O_WRONLY | os.O_CLOEXEC)
 
     def write(self, file: int, data: Buffer) -> None:
@@ -39,50 +43,51 @@ class Disk:
             rest = rest[os.write(file, rest) :]
 
     def write_at(self, file: int, data: Buffer, at: int) -> None:
-        """Write at an offset, whatever was written before."""
+        """Write all of `data` at offset `at`, regardless of the file position."""
         rest = memoryview(data).cast("B")
         while rest:
             done = os.pwrite(file, rest, at)
             rest, at = rest[done:], at + done
 
     def truncate(self, path: str, size: int) -> None:
-        """Cut a file off at this size."""
         os.truncate(path, size)
 
     def sync(self, file: int) -> None:
-        """Wait until the file's content and size are on disk."""
+        """Flush the file's content and size to disk."""
         sync_file(file)
 
     def sync_folder(self, path: str) -> None:
-        """Wait until the names in the folder are on disk."""
+        """Flush the directory's entries to disk."""
         sync_path(path)
 
     def rename(self, source: str, target: str) -> None:
         os.rename(source, target)
 
     def link(self, source: str, target: str) -> None:
-        """Give a file a second name. FileExistsError: the name exists."""
+        """Create a hard link. Raises FileExistsError if `target` exists."""
         os.link(source, target)
 
     def unlink(self, path: str) -> None:
         os.unlink(path)
 
-    def sync_below(self, folder: str) -> None:
-        """Wait until all files and names below the folder are on disk, whoever wrote them."""
-        sync_below(folder)
+    def sync_below(self, directory: str) -> None:
+        """Flush all files and directory entries below `directory` to disk, including those written by other
+        processes.
+        """
+        sync_below(directory)
 
     def write_new(self, path: str, data: Buffer, *, sync: bool = True) -> None:
-        """Create a file with this content, and sync it if `sync` is set. Its name is not durable until the folder is
-        synced.
+        """Create a file with this content, and fsync it if `sync` is set.
 
-        After an error, the file is removed. A failed sync is not repeated: the kernel may have dropped the data.
+        The name is not durable until the directory is fsynced. On error, the file is removed. A failed fsync is not
+        retried, since the kernel may have dropped the data.
         """
         file = self.create(path)
         try:
             try:
                 self.write(file, data)
                 if sync:
-                    self._sync_and_drop(file)
+                    self._fsync_and_drop_cache(file)
             finally:
                 os.close(file)
         except BaseException:
@@ -90,17 +95,17 @@ class Disk:
             raise
 
     def sync_again(self, path: str) -> None:
-        """Sync a file that `write_new` wrote without `sync`. After an error, the file is removed."""
+        """Fsync a file that `write_new` wrote with `sync=False`. On error, the file is removed."""
         file = self.reopen(path)
         try:
-            self._sync_and_drop(file)
+            self._fsync_and_drop_cache(file)
         except BaseException:
             self._unlink_quietly(path)
             raise
         finally:
             os.close(file)
 
-    def _sync_and_drop(self, file: int) -> None:
+    def _fsync_and_drop_cache(self, file: int) -> None:
         self.sync(file)
         drop_cached(file)  # otherwise later writes wait for the system to free memory
 
@@ -109,29 +114,30 @@ class Disk:
             self.unlink(path)
 
     def ensure_folder(self, path: str, *, sync: bool = True) -> None:
-        """Create the folder unless it exists, and sync its name if `sync` is set. Its parent must exist."""
+        """Create a directory unless it exists, and fsync its parent if `sync` is set. The parent must exist."""
         with contextlib.suppress(FileExistsError):
             self.make_folder(path)
-        if sync:  # also if it existed: whoever created it may have crashed before the sync
+        if sync:  # even if it existed: its creator may have crashed before the fsync
             self.sync_folder(os.path.dirname(path))
 
     def pass_over(self, path: str, error: OSError, *, temporary: str, deleting: bool = False) -> None:
-        """As `disk_errors.pass_over`, but also raises the error if the whole disk is away, or was a moment ago.
+        """Log and skip a damaged file, but raise `error` if the whole disk is offline, or was a moment ago.
 
-        Then it answers so for each file. `temporary`: a folder of unfinished files on that disk, to which a trial is
-        written. Reading others tells nothing, since much of a disk is cached.
+        An offline disk returns the same errors as a damaged file, but for all files. To tell them apart, a probe file
+        is written to `temporary`, a directory for temporary files on that disk. Reading other files would prove
+        nothing, since much of a disk is cached.
         """
-        if tried := may_be_the_disk(error):
-            trial = f"{temporary}/{secrets.token_hex(32)}.0"
+        if probed := may_be_the_disk(error):
+            probe = f"{temporary}/{secrets.token_hex(32)}.0"
             try:
-                self.write_new(trial, b"")
-                self.unlink(trial)
+                self.write_new(probe, b"")
+                self.unlink(probe)
             except OSError as failed:
                 if failed.errno not in NO_ROOM:
                     raise error from failed
             if not deleting and _can_be_read(path):
                 raise error
-        pass_over(path, error, deleting=deleting, others_work=tried)
+        pass_over(path, error, deleting=deleting, others_work=probed)
 
 
 def _can_be_read(path: str) -> bool:
@@ -146,60 +152,65 @@ def _can_be_read(path: str) -> bool:
 
 
 RESERVE_NAME = "reserve"
-_RELEASED_BELOW = 4  # if less than a fourth of its size is free: the writes of the next moment must still fit
-_RESTORED_ABOVE = 2  # if twice its size is free, so that creating it does not fill the disk again
-_CHECKS_SKIPPED = 600  # after a quota refused a write, since creating the file uses up the quota again
+_RELEASED_BELOW = 4  # delete the file when free space is below a quarter of its size: the next writes must still fit
+_RESTORED_ABOVE = 2  # recreate it when twice its size is free, so that it does not fill the disk again
+_CHECKS_SKIPPED = 600  # after a quota rejected a write, since recreating the file would use up the quota again
 
 
 class DiskReserve:
-    """A file that reserves space, and is deleted when the disk is full. Blocks; call from one thread at a time.
+    """A ballast file that reserves disk space and is deleted when the disk fills up.
 
-    The chunk store stops long before its disk is full (`limits.RESERVE_BYTES_MIN`), but other programs may fill it.
-    Without space the node could write no log entry, so it would never learn which chunks to delete. This file's space
-    is enough for many log entries. It is created again once there is enough free space.
+    The chunk store stops long before its disk is full (`limits.RESERVE_BYTES_MIN`), but other programs may fill the
+    disk. Without free space the node could not write log entries, so it would never learn which chunks to delete. This
+    file frees enough space for many log entries, and is recreated once there is enough free space.
 
-    A quota is not visible in the free space, only when a write fails: the caller then calls `give_up`. After a crash
-    the file may be too short; it is then created again. It contains nothing, so deleting it is harmless.
+    A quota is not visible in the free space and shows only when a write fails; the caller must then call `release`. A
+    file that a crash left too short is recreated. It contains no data, so deleting it is harmless.
+
+    Methods do blocking I/O and must be called from one thread at a time.
     """
 
-    def __init__(self, folder: Path, size_bytes: int = RESERVE_FILE_BYTES) -> None:
-        self._folder, self._path, self._size_bytes = folder, folder / RESERVE_NAME, size_bytes
+    def __init__(self, data_dir: Path, size_bytes: int = RESERVE_FILE_BYTES) -> None:
+        self._data_dir, self._path, self._size_bytes = data_dir, data_dir / RESERVE_NAME, size_bytes
         self._checks_left = 0
 
     def adjust(self) -> bool:
-        """Delete or create the file, depending on the free space. True: it exists. StoreError."""
+        """Delete or create the reserve file, depending on the free space. Return whether it exists afterwards.
+
+        Raises StoreError if the disk is unusable.
+        """
         with our_errors(self._path):
-            free_bytes, held = self._free_bytes(), self._is_held()
-            if held and free_bytes < self._size_bytes // _RELEASED_BELOW:
+            free_bytes, exists = self._free_bytes(), self._is_allocated()
+            if exists and free_bytes < self._size_bytes // _RELEASED_BELOW:
                 self._path.unlink()
                 return False
             self._checks_left = max(0, self._checks_left - 1)
-            if not held and free_bytes > _RESTORED_ABOVE * self._size_bytes and not self._checks_left:
-                return self._make()
-        return held
+            if not exists and free_bytes > _RESTORED_ABOVE * self._size_bytes and not self._checks_left:
+                return self._create()
+        return exists
 
     def give_up(self) -> bool:
-        """Delete the file because a write failed. False: it did not exist."""
+        """Delete the reserve file because a write failed for lack of space. Return whether it existed."""
         with our_errors(self._path):
-            if self._free_bytes() > _RESTORED_ABOVE * self._size_bytes:  # a quota, then
+            if self._free_bytes() > _RESTORED_ABOVE * self._size_bytes:  # the disk has space, so a quota was hit
                 self._checks_left = _CHECKS_SKIPPED
-            held = self._path.exists()
+            exists = self._path.exists()
             self._path.unlink(missing_ok=True)
-        return held
+        return exists
 
     def _free_bytes(self) -> int:
-        disk = os.statvfs(self._folder)
+        disk = os.statvfs(self._data_dir)
         return disk.f_bavail * disk.f_frsize
 
-    def _is_held(self) -> bool:
+    def _is_allocated(self) -> bool:
         try:
             return self._path.lstat().st_size == self._size_bytes
         except FileNotFoundError:
             return False
 
-    def _make(self) -> bool:
-        """Create the file. False: there is not enough space."""
-        self._path.unlink(missing_ok=True)  # a crash left it short
+    def _create(self) -> bool:
+        """Create the reserve file. Return False if there is not enough space."""
+        self._path.unlink(missing_ok=True)  # a crash may have left it too short
         file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         try:
             self._fill(file)
@@ -213,7 +224,7 @@ class DiskReserve:
         return True
 
     def _fill(self, file: int) -> None:
-        """Allocate the space. ZFS stores allocated ranges and zeros as holes, so random bytes are written there."""
+        """Allocate the file's space. ZFS stores preallocated ranges and zeros as holes, so there write random bytes."""
         if hasattr(os, "posix_fallocate"):
             try:
                 os.posix_fallocate(file, 0, self._size_bytes)

@@ -1,7 +1,7 @@
-"""The chunks in a node's folder: small ones share packs (`Packs`), each larger one is a file (`ChunkFiles`).
+"""The chunk store on a local disk: small chunks share packs (`Packs`), larger ones get a file each (`ChunkFiles`).
 
-Small chunks that are stored at the same time are written and synced together: while one group is written, the next one
-collects. An older release stored small chunks as files, too; these stay where they are.
+Small chunks that are stored concurrently are written and fsynced as one batch: while one batch is being written, the
+next one accumulates. Older releases stored small chunks as files too; those files stay where they are.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from dfs_core.store.packs import Packs
 _log = logging.getLogger(__name__)
 
 _HERE = "this node"
-_GROUP_BYTES = 8 * MIB  # written and synced together; more only if one call brings more
-_PACE = 2.0  # a step of giving space back is followed by a pause this many times as long
-_WORTH = 4  # deleted chunks that take more than this part of the free room are worth more work
-RETRY_S = 10.0  # after a step that failed
+_BATCH_BYTES = 8 * MIB  # the size of a batch that shares one fsync; exceeded only by a single larger call
+_PAUSE_FACTOR = 2.0  # each compaction step is followed by a pause of this multiple of its duration
+_LOW_SPACE_FACTOR = 4  # compact more aggressively if free space is below this multiple of the reclaimable space
+RETRY_S = 10.0  # after a failed compaction step
 
 
 @dataclass(frozen=True, slots=True)
-class _Batch:
-    """The chunks of one call."""
+class _PutRequest:
+    """The small chunks of one `put` or `put_many` call, waiting to be written to a pack."""
 
     chunks: Sequence[tuple[Address, Buffer]]
     size_bytes: int
@@ -46,30 +46,33 @@ class _Batch:
 
 
 class FileChunkStore(ChunkStore):
-    """Created by `open`; only one process may use the folder (`DataFolder` locks it)."""
+    """The async chunk store on a local disk. It runs a `BlockingChunkStore` in threads and compacts its packs.
+
+    Create it with `open`. Only one process may use the directory; `DataDir` holds the lock.
+    """
 
     def __init__(self, chunks: ChunkFolder, packed_bytes: int) -> None:
         self._chunks, self._packed_bytes = chunks, packed_bytes
-        self._waiting: list[_Batch] = []
+        self._waiting: list[_PutRequest] = []
         self._writer: asyncio.Task[None] | None = None
         self._compacting: asyncio.Task[None] | None = None
 
     @classmethod
     async def open(
         cls,
-        folder: Path,
+        data_dir: Path,
         *,
         capacity_bytes: int | None = None,
         durability: Durability = "durable",
         disk: Disk | None = None,
         packed_bytes: int = PACKED_BYTES_MAX,
     ) -> FileChunkStore:
-        """Open the store in `folder`, or create it. All existing chunks are durable once this returns.
+        """Open or create the chunk store in `data_dir`. All existing chunks are durable once this returns.
 
-        `capacity_bytes`: by default the whole file system. `packed_bytes`: chunks up to this size share packs; -1 for
-        none. StoreError: the folder is missing or cannot be used.
+        `capacity_bytes` defaults to the size of the file system. Chunks of up to `packed_bytes` are stored in packs; -1
+        disables packs. Raises StoreError if the directory is missing or unusable.
         """
-        chunks = ChunkFolder(folder, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk())
+        chunks = ChunkFolder(data_dir, capacity_bytes=capacity_bytes, durability=durability, disk=disk or Disk())
         await finish_in_thread(chunks.open)
         store = cls(chunks, packed_bytes)
         store.compact_soon()
@@ -78,11 +81,11 @@ class FileChunkStore(ChunkStore):
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         if size_of(data) > self._packed_bytes:
             return await self._put_file(address, data, verify)
-        return (await self._put_together([(address, data)], verify))[0]
+        return (await self._put_batched([(address, data)], verify))[0]
 
     async def put_many(self, chunks: Sequence[tuple[Address, Buffer]], *, verify: bool = True) -> list[bool]:
         if all(size_of(data) <= self._packed_bytes for _, data in chunks):
-            return await self._put_together(chunks, verify) if chunks else []
+            return await self._put_batched(chunks, verify) if chunks else []
         return await super().put_many(chunks, verify=verify)
 
     async def _put_file(self, address: Address, data: Buffer, verify: bool = True, *, sync: bool = True) -> bool:
@@ -91,38 +94,38 @@ class FileChunkStore(ChunkStore):
 
     @contextlib.contextmanager
     def _compacting_when_full(self) -> Iterator[None]:
-        """Deleted chunks may take the space that a store lacks."""
+        """Start compaction if the block raises StoreFull, since deleted chunks may occupy the space that is needed."""
         try:
             yield
         except StoreFull:
             self.compact_soon()
             raise
 
-    async def _put_together(self, chunks: Sequence[tuple[Address, Buffer]], verify: bool) -> list[bool]:
+    async def _put_batched(self, chunks: Sequence[tuple[Address, Buffer]], verify: bool) -> list[bool]:
         self._chunks.check_open()
         done: asyncio.Future[list[bool]] = asyncio.get_running_loop().create_future()
-        self._waiting.append(_Batch(chunks, sum(len(data) for _, data in chunks), verify, done))
+        self._waiting.append(_PutRequest(chunks, sum(len(data) for _, data in chunks), verify, done))
         if self._writer is None:
             self._writer = asyncio.create_task(self._write_waiting(), name="store-chunks")
         with self._compacting_when_full():
             return await finished(done)
 
     async def _write_waiting(self) -> None:
-        group: list[_Batch] = []
+        batch: list[_PutRequest] = []
         try:
             while self._waiting:
-                sizes = itertools.accumulate(batch.size_bytes for batch in self._waiting)
-                count = max(1, sum(size <= _GROUP_BYTES for size in sizes))
-                group, self._waiting = self._waiting[:count], self._waiting[count:]
-                for batch, answer in zip(group, await finish_in_thread(self._chunks.put_packed, group), strict=True):
-                    if isinstance(answer, BaseException):
-                        batch.done.set_exception(answer)
+                sizes = itertools.accumulate(request.size_bytes for request in self._waiting)
+                count = max(1, sum(size <= _BATCH_BYTES for size in sizes))
+                batch, self._waiting = self._waiting[:count], self._waiting[count:]
+                for request, result in zip(batch, await finish_in_thread(self._chunks.put_packed, batch), strict=True):
+                    if isinstance(result, BaseException):
+                        request.done.set_exception(result)
                     else:
-                        batch.done.set_result(answer)
-        except BaseException as error:  # a bug, or the event loop ends: nobody waits for ever
-            for batch in (*group, *self._waiting):
-                if not batch.done.done():
-                    batch.done.set_exception(error) if isinstance(error, Exception) else batch.done.cancel()
+                        request.done.set_result(result)
+        except BaseException as error:  # a bug, or the event loop is shutting down: do not leave callers waiting
+            for request in (*batch, *self._waiting):
+                if not request.done.done():
+                    request.done.set_exception(error) if isinstance(error, Exception) else request.done.cancel()
             self._waiting = []
             raise
         finally:
@@ -175,7 +178,7 @@ class FileChunkStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"a page has at least one chunk, got {limit}")
+            raise ValueError(f"the limit must be at least one chunk, got {limit}")
         return await finish_in_thread(self._chunks.page, after, limit)
 
     def set_capacity(self, capacity_bytes: int) -> None:
@@ -183,7 +186,8 @@ class FileChunkStore(ChunkStore):
 
     async def usage(self) -> Usage:
         found = await finish_in_thread(self._chunks.files.usage)
-        if self._chunks.lacks_room(found):  # other nodes learn this, and send no chunk that would be refused
+        # Other nodes see this usage and send no chunks, so no write would trigger compaction.
+        if self._chunks.lacks_room(found):
             self.compact_soon()
         return found
 
@@ -191,12 +195,12 @@ class FileChunkStore(ChunkStore):
         await finish_in_thread(self._chunks.recount)
 
     async def compact(self) -> None:
-        """Give the space of deleted chunks back now. StoreError."""
+        """Reclaim the space of deleted chunks now, without pauses. Raises StoreError if a step fails."""
         while await self.compact_a_little():
             pass
 
     async def compact_a_little(self) -> bool:
-        """Do a step of `compact`. False: there is nothing to do."""
+        """Run one compaction step. Return False if there is nothing to compact."""
         return await finish_in_thread(self._chunks.compact)
 
     async def close(self) -> None:
@@ -206,55 +210,58 @@ class FileChunkStore(ChunkStore):
         await finish_in_thread(self._chunks.close)
 
     def compact_soon(self) -> None:
-        """Give the space of deleted chunks back in the background, unless that is under way."""
+        """Start reclaiming the space of deleted chunks in the background, unless compaction is already running."""
         if self._compacting is None or self._compacting.done():
             self._compacting = asyncio.create_task(self._compact(), name="compact-packs")
 
     async def _compact(self) -> None:
-        """Give the space of deleted chunks back, slowly."""
-        loop, said = asyncio.get_running_loop(), ""
+        """Compact packs until there is nothing left to do, pausing between steps and retrying after errors."""
+        loop, last_error = asyncio.get_running_loop(), ""
         while True:
             try:
                 begun = loop.time()
                 while await self.compact_a_little():
-                    await asyncio.sleep(_PACE * (loop.time() - begun))
+                    await asyncio.sleep(_PAUSE_FACTOR * (loop.time() - begun))
                     begun = loop.time()
                 return
             except StoreError as error:
-                level, said = logging.DEBUG if str(error) == said else logging.WARNING, str(error)
-                _log.log(level, "the space of deleted chunks is not free yet: %s", error)
+                level, last_error = logging.DEBUG if str(error) == last_error else logging.WARNING, str(error)
+                _log.log(level, "cannot reclaim the space of deleted chunks yet; will retry: %s", error)
                 await asyncio.sleep(RETRY_S)
 
 
 class ChunkFolder:
-    """The blocking implementation. Calls may run in many threads at once. Promises and errors as for `ChunkStore`."""
+    """The blocking part of the local chunk store, which combines packs and chunk files.
 
-    def __init__(self, folder: Path, *, capacity_bytes: int | None, durability: Durability, disk: Disk) -> None:
-        self._folder, self._disk, self._durable = str(folder), disk, durability == "durable"
-        self.packs = Packs(self._folder, disk, durable=self._durable)
+    Methods may be called from many threads concurrently. Guarantees and errors are those of `ChunkStore`.
+    """
+
+    def __init__(self, data_dir: Path, *, capacity_bytes: int | None, durability: Durability, disk: Disk) -> None:
+        self._data_dir, self._disk, self._durable = str(data_dir), disk, durability == "durable"
+        self.packs = Packs(self._data_dir, disk, durable=self._durable)
         self.files = ChunkFiles(
-            folder,
+            data_dir,
             capacity_bytes=capacity_bytes,
             durability=durability,
             disk=disk,
             others=lambda: self.packs.held,
         )
-        self._busy = AddressLocks(threading.Condition())  # of chunks in packs, or on their way there
+        self._locks = AddressLocks(threading.Condition())  # for chunks that are in packs, or about to be
         self._closed = False
 
     def open(self) -> None:
         self.files.open()
-        with our_errors(self._folder):
+        with our_errors(self._data_dir):
             self.packs.open()
 
     def close(self) -> None:
         self._closed = True
         self.files.close()
-        with our_errors(self._folder):
+        with our_errors(self._data_dir):
             self.packs.close()
 
     def _changing(self, *addresses: Address) -> contextlib.AbstractContextManager[None]:
-        return self._busy.all_locked(set(addresses), self.check_open)
+        return self._locks.all_locked(set(addresses), self.check_open)
 
     def check_open(self) -> None:
         if self._closed:
@@ -263,10 +270,10 @@ class ChunkFolder:
     # -- storing
 
     def put_file(self, address: Address, data: Buffer, verify: bool, *, sync: bool = True) -> bool:
-        """Store a chunk as a file."""
-        if self.packs.size_of(address) is not None:  # a wrong one, or the limit was higher
+        """Store a chunk as its own file, or in a pack if a damaged file occupies its path. Return whether it is new."""
+        if self.packs.size_of(address) is not None:  # a damaged copy, or the size limit for packs used to be higher
             with self._changing(address):
-                if self._is_sound(address):
+                if self._has_intact_copy(address):
                     return False
         try:
             return self.files.put(address, data, verify, sync=sync)
@@ -276,53 +283,55 @@ class ChunkFolder:
         with self._changing(address):
             if self.packs.size_of(address) is not None:
                 return False
-            with self.files.room(size_of(data)), our_errors(self._folder):
+            with self.files.room(size_of(data)), our_errors(self._data_dir):
                 self.packs.add([(address, data)])
         return True
 
-    def put_packed(self, batches: Sequence[_Batch]) -> list[list[bool] | Exception]:
-        """Store the chunks of several calls, synced together. Returns the answer of each."""
-        answers: list[list[bool] | Exception] = []
+    def put_packed(self, requests: Sequence[_PutRequest]) -> list[list[bool] | Exception]:
+        """Store the chunks of several calls in a pack with one fsync. Return each call's result or exception."""
+        results: list[list[bool] | Exception] = []
         chunks: dict[Address, Buffer] = {}  # to be stored
-        addresses = [address for batch in batches for address, _ in batch.chunks]
-        with self._changing(*addresses), contextlib.ExitStack() as room:
-            for batch in batches:
+        addresses = [address for request in requests for address, _ in request.chunks]
+        with self._changing(*addresses), contextlib.ExitStack() as reservations:
+            for request in requests:
                 try:
-                    with our_errors(self._folder):
-                        answers.append(self._take(batch, chunks, room))
+                    with our_errors(self._data_dir):
+                        results.append(self._prepare_request(request, chunks, reservations))
                 except (StoreError, ChunkCorrupt) as error:
-                    answers.append(error)
+                    results.append(error)
             if chunks:
                 try:
-                    with our_errors(self._folder):
+                    with our_errors(self._data_dir):
                         self.packs.add(list(chunks.items()))
                 except StoreError as error:
-                    return [error] * len(batches)
-        return answers
+                    return [error] * len(requests)
+        return results
 
-    def _take(self, batch: _Batch, chunks: dict[Address, Buffer], room: contextlib.ExitStack) -> list[bool]:
-        """Check the chunks of a call, reserve space, and add those that are not here to `chunks`."""
-        if batch.verify:
-            for address, data in batch.chunks:
+    def _prepare_request(
+        self, request: _PutRequest, chunks: dict[Address, Buffer], reservations: contextlib.ExitStack
+    ) -> list[bool]:
+        """Verify one call's chunks, reserve space for the new ones and add them to `chunks`. Return which are new."""
+        if request.verify:
+            for address, data in request.chunks:
                 check_content(address, data)
         fresh: dict[Address, Buffer] = {}
         new = []
-        for address, data in batch.chunks:
-            new.append(address not in chunks and address not in fresh and not self._is_sound(address))
+        for address, data in request.chunks:
+            new.append(address not in chunks and address not in fresh and not self._has_intact_copy(address))
             if new[-1]:
                 fresh[address] = data
-        room.enter_context(self.files.room(sum(map(len, fresh.values())), waits=not chunks))
+        reservations.enter_context(self.files.room(sum(map(len, fresh.values())), waits=not chunks))
         chunks.update(fresh)
         return new
 
-    def _is_sound(self, address: Address) -> bool:
-        """Whether an intact copy is here. A damaged one is moved to quarantine."""
+    def _has_intact_copy(self, address: Address) -> bool:
+        """Return whether there is an intact copy of the chunk. A damaged copy is quarantined."""
         if self.packs.size_of(address) is None and self.files.size_of(address) is None:
             return False
         return self._examine(address) is True
 
     def _examine(self, address: Address) -> bool | None:
-        """As `ChunkFiles.examine`."""
+        """Verify a chunk, and quarantine it if it is damaged. Return whether it is intact, or None if it is absent."""
         if self.packs.size_of(address) is None:
             return self.files.examine(address)
         try:
@@ -330,13 +339,13 @@ class ChunkFolder:
         except ChunkNotFound:
             return None
         except ChunkCorrupt:
-            with our_errors(self._folder):
+            with our_errors(self._data_dir):
                 try:
                     data = self.packs.salvage(address)
                 except OSError as error:
-                    self.packs.forget(address, error)  # not deleted: a check of the file system may bring it back
+                    self.packs.forget(address, error)  # not deleted: fsck may bring it back
                     return False
-                if Address.of(data) == address:  # the disk was away for a moment
+                if Address.of(data) == address:  # the disk was briefly disconnected
                     return True
                 self.files.keep_damaged(address, data)
                 self.packs.delete([address])
@@ -346,16 +355,16 @@ class ChunkFolder:
     # -- reading
 
     def get(self, address: Address, verify: bool) -> bytes:
-        data = self._packed(address)
+        data = self._read_packed(address)
         if data is None:
             return self.files.get(address, verify)
         if verify:
             check_content(address, data, _HERE)
         return data
 
-    def _packed(self, address: Address) -> bytes | None:
-        """The content of a chunk in a pack. None: it is in none."""
-        with our_errors(self._folder):
+    def _read_packed(self, address: Address) -> bytes | None:
+        """Read a chunk from its pack, without verifying it. Returns None if it is not in a pack."""
+        with our_errors(self._data_dir):
             try:
                 return self.packs.read(address)
             except FileNotFoundError:
@@ -369,16 +378,16 @@ class ChunkFolder:
     def which(self, addresses: Sequence[Address]) -> list[bool]:
         packed = [self.packs.size_of(address) is not None for address in addresses]
         if any(packed):
-            with our_errors(self._folder):
+            with our_errors(self._data_dir):
                 self.packs.check_mounted()
         files = iter(self.files.which([address for address, found in zip(addresses, packed, strict=True) if not found]))
         return [found or next(files) for found in packed]
 
-    def page(self, after: Address | None, limit: int, only: int | None = None) -> list[tuple[Address, int]]:
-        """As `ChunkStore.list`. `only`: list this bucket only."""
-        first = before_bucket(only) if only is not None and after is None else after
-        packed = self.packs.page(first, limit, BUCKET_COUNT if only is None else only + 1)
-        files = self.files.page(after, limit, only, packed[-1][0] if len(packed) == limit else None)
+    def page(self, after: Address | None, limit: int, partition: int | None = None) -> list[tuple[Address, int]]:
+        """Return (address, size) for up to `limit` chunks following `after`, optionally from one partition only."""
+        first = before_bucket(partition) if partition is not None and after is None else after
+        packed = self.packs.page(first, limit, BUCKET_COUNT if partition is None else partition + 1)
+        files = self.files.page(after, limit, partition, packed[-1][0] if len(packed) == limit else None)
         return sorted({**dict(files), **dict(packed)}.items())[:limit] if packed and files else packed or files
 
     # -- deleting
@@ -387,11 +396,11 @@ class ChunkFolder:
         return self.delete_packed([address])[0] or self.files.delete(address)
 
     def delete_packed(self, addresses: Sequence[Address]) -> list[bool]:
-        """Delete those chunks that are in packs. Returns which were."""
-        with our_errors(self._folder), self._changing(*addresses):
+        """Delete those of the chunks that are in packs. Return for each address whether it was in a pack."""
+        with our_errors(self._data_dir), self._changing(*addresses):
             were_here = self.packs.delete(addresses)
             for address, was_here in zip(addresses, were_here, strict=True):
-                if was_here and self.files.size_of(address) is not None:  # an older release stored it, too
+                if was_here and self.files.size_of(address) is not None:  # an older release also stored it as a file
                     self.files.delete(address)
         return were_here
 
@@ -402,18 +411,18 @@ class ChunkFolder:
     # -- all chunks
 
     def recount(self) -> None:
-        """As `ChunkStore.recount`."""
+        """Recount the chunk files, and forget packs that another program has deleted."""
         self.files.recount()
-        with our_errors(self._folder):
+        with our_errors(self._data_dir):
             self.packs.look_for_files()
 
     def compact(self) -> bool:
-        """Do a step of giving space back. False: there is nothing to do."""
-        short = self.lacks_room(self.files.usage())
-        with our_errors(self._folder):
-            return self.packs.compact(short=short)
+        """Run one compaction step. Return False if there is nothing to compact."""
+        low_space = self.lacks_room(self.files.usage())
+        with our_errors(self._data_dir):
+            return self.packs.compact(short=low_space)
 
     def lacks_room(self, usage: Usage) -> bool:
-        """Do deleted chunks take space that is needed?"""
+        """Return whether free space is low compared to the space that compaction could reclaim."""
         wasted = self.packs.wasted_bytes
-        return wasted > 0 and usage.free_bytes < max(_GROUP_BYTES, _WORTH * wasted)
+        return wasted > 0 and usage.free_bytes < max(_BATCH_BYTES, _LOW_SPACE_FACTOR * wasted)

@@ -1,7 +1,7 @@
-"""A chunk store in memory: the reference implementation, also used by the simulation.
+"""An in-memory chunk store: the reference implementation, also used by the simulation.
 
-Calls use no thread and no await, so each one is a single step of the event loop. "Durable" means here: as long as the
-object exists, which includes simulated restarts.
+Calls use no threads and never suspend, so each one is atomic on the event loop. Here "durable" means that a chunk lasts
+as long as the Python object, which survives simulated restarts.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _HERE = "this node"
 
 
 class MemoryChunkStore(ChunkStore):
-    """Tests may change `chunks` and `quarantined` to damage or lose a copy."""
+    """A chunk store in memory. Tests may modify `chunks` and `quarantined` to damage or lose a copy."""
 
     def __init__(self, *, capacity_bytes: int | None = None) -> None:
         self.chunks: MutableMapping[Address, bytes] = {}
@@ -33,7 +33,7 @@ class MemoryChunkStore(ChunkStore):
         if address in self.chunks and not await self.quarantine(address):
             return False
         if size_bytes > (await self.usage()).free_bytes:
-            raise StoreFull(f"the store in memory holds at most {self.capacity_bytes} bytes; delete chunks first")
+            raise StoreFull(f"the in-memory chunk store holds at most {self.capacity_bytes} bytes; delete chunks first")
         self.chunks[address] = bytes(data)
         return True
 
@@ -73,10 +73,10 @@ class MemoryChunkStore(ChunkStore):
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"a page has at least one chunk, got {limit}")
-        held = sorted(self.chunks)
-        start = 0 if after is None else bisect_right(held, after)
-        return [(address, len(self.chunks[address])) for address in held[start : start + limit]]
+            raise ValueError(f"the limit must be at least one chunk, got {limit}")
+        stored = sorted(self.chunks)
+        start = 0 if after is None else bisect_right(stored, after)
+        return [(address, len(self.chunks[address])) for address in stored[start : start + limit]]
 
     def set_capacity(self, capacity_bytes: int) -> None:
         self.capacity_bytes = capacity_bytes
@@ -87,10 +87,10 @@ class MemoryChunkStore(ChunkStore):
         return Usage(len(self.chunks), stored_bytes, self.capacity_bytes, free_bytes)
 
     async def recount(self) -> None:
-        """Nothing to do: `usage` counts each time."""
+        """Do nothing: `usage` counts the chunks on every call."""
 
     async def close(self) -> None:
-        """Nothing to do: chunks survive a simulated restart."""
+        """Do nothing: chunks survive a simulated restart."""
 
     def _find(self, address: Address) -> bytes:
         try:

@@ -1,14 +1,14 @@
-"""A node's own state in state.sqlite: documents, starts, invitations, addresses of peers, and copies to be made.
+"""A node's local state in state.sqlite: small documents, incarnation, invitations, peer addresses, resync queue.
 
-**Invitations** expire by the inviter's running time, not by a clock, since a clock that is set back would make an
-expired one valid again. While there are any, the node reports the passed time (`pass_time`), at first every
-`UPTIME_SAVE_PERIOD_S`, later less often. Each start adds one such period, so that invitations also expire on a node
-that is killed again and again. While the node is down, its invitations cannot be used. Each restart may shorten an
-invitation by one period; a kill may make it longer by an eighth of the running time.
+**Invitations** expire by the inviting node's running time, not by the wall clock, since setting a clock back would make
+an expired invitation valid again. While invitations are open, the node records the elapsed time (`add_running_time`),
+at first every `UPTIME_SAVE_PERIOD_S` and later less often. Each start adds one such period, so that invitations expire
+even on a node that is killed repeatedly. While the node is down, its invitations cannot be used. Each restart may
+shorten an invitation by one period; a kill may extend it by an eighth of the running time.
 
-**Damage.** The start number, open invitations, and documents that no other node could tell again, have a copy in a
-small file. A new state takes them from there, and so does an older one that somebody has put back.
-`replication.log.starts` notices if both are older.
+**Damage.** The incarnation (start number), open invitations, and the documents that no other node could supply are also
+written to a small backup file, `state.copy`. A newly created state.sqlite is filled from it, and so is one that was
+restored from an older backup. `replication.log.start_counter` detects the case that both files were rolled back.
 """
 
 from __future__ import annotations
@@ -43,12 +43,12 @@ from dfs_core.store.shared_db import SharedFile
 _log = logging.getLogger(__name__)
 
 COPY_NAME = "state.copy"
-_COPY_BYTES_MAX = 64 * MIB  # the member list is the largest part
+_BACKUP_BYTES_MAX = 64 * MIB  # the member list is the largest part
 _CHECK_BYTES = 16
 
 
-class _Copy(msgspec.Struct):
-    """The content of the copy, after the beginning of its BLAKE3 hash."""
+class _Backup(msgspec.Struct):
+    """The content of `state.copy`. In the file, it follows a prefix of its BLAKE3 hash."""
 
     boot: int = 0
     documents: dict[str, bytes] = {}
@@ -56,44 +56,49 @@ class _Copy(msgspec.Struct):
     invitations: list[tuple[bytes, str, float]] = []  # hash of the secret, role, running time at which it expires
 
 
-def _is_only_here(document: str) -> bool:
+def _needs_backup(document: str) -> bool:
     return document in ("members", "name", "recovery", "fence", "witness") or document.startswith("worker ")
 
 
-_STARTED = "started"  # the document with the last start of a release that writes checksums
+_STARTED = "started"  # the document that holds the last incarnation of a release that writes page checksums
 
 
 def was_used_by_older_release(path: Path) -> bool:
-    """Whether a release that writes no checksums has used this folder since the last start of one that does."""
-    question = "SELECT boot > ifnull((SELECT CAST(value AS INTEGER) FROM kept WHERE name = ?), 0) FROM life"
+    """Return whether a release without page checksums has used this file since the last start of one with them."""
+    query = "SELECT boot > ifnull((SELECT CAST(value AS INTEGER) FROM kept WHERE name = ?), 0) FROM life"
     with translated(path), closing(page_checksums.connect(path, mode="ro", checked=False)) as connection:
-        return bool(connection.execute(question, (_STARTED,)).get)
+        return bool(connection.execute(query, (_STARTED,)).get)
 
 
 class NodeState:
-    """A node's state. All methods block and may be called from any thread. Changes are on disk when the call returns.
+    """A node's local, unreplicated state, stored in state.sqlite.
 
-    StoreFull: the disk is full and nothing was changed. StoreError: the file cannot be used.
+    All methods do blocking I/O and may be called from any thread. Changes are durable when the call returns. They raise
+    StoreFull, without changing anything, if the disk is full, and StoreError if the file is unusable.
     """
 
     def __init__(self, path: Path) -> None:
-        """Open or create the file. FileDamaged. StoreError: it is another file, from a newer dfs, or cannot be used."""
+        """Open or create the file.
+
+        Raises FileDamaged if it is damaged, and StoreError if it is not a state file, is from a newer dfs, or is
+        unusable.
+        """
         self.file = StateFile(path)
-        self._copying, self._copy_path = threading.Lock(), path.with_name(COPY_NAME)
-        self._copy = self._read_copy()
+        self._backup_lock, self._backup_path = threading.Lock(), path.with_name(COPY_NAME)
+        self._backup = self._restore_from_backup()
 
     def close(self) -> None:
         """Close the file. Idempotent."""
         self.file.close()
 
     def check(self) -> None:
-        """Read all pages. FileDamaged, StoreError."""
+        """Read and verify all pages. Raises FileDamaged if one is damaged, and StoreError if the file is unusable."""
         self.file.check()
 
     # -- small documents
 
     def get(self, name: str) -> bytes | None:
-        """The document with this name, or None."""
+        """Return the document with this name, or None. Raises FileDamaged if it does not match its hash."""
         with self.file.reading() as connection:
             row = connection.execute(
                 "SELECT value, hash FROM kept LEFT JOIN seal USING (name) WHERE name = ?", (name,)
@@ -101,69 +106,72 @@ class NodeState:
         if row is None:
             return None
         value, seal = row
-        if seal is not None and seal != _hash(value):  # an older release writes none
-            raise damaged(self.file.path, f"the document {name!r} is not as it was written")
+        if seal is not None and seal != _hash(value):  # older releases write no hash
+            raise damaged(self.file.path, f"the document {name!r} does not match its checksum")
         return bytes(value)
 
     def put(self, name: str, value: bytes) -> None:
-        """Write the document with this name."""
+        """Create or replace the document with this name."""
         with self.file.writing() as connection:
             connection.execute("INSERT OR REPLACE INTO kept VALUES (?, ?)", (name, value))
             connection.execute("INSERT OR REPLACE INTO seal VALUES (?, ?)", (name, _hash(value)))
-        if _is_only_here(name):
-            with self._copying:
-                self._copy.documents[name] = value
-                self._write_copy()
+        if _needs_backup(name):
+            with self._backup_lock:
+                self._backup.documents[name] = value
+                self._write_backup()
 
-    def _read_copy(self) -> _Copy:
-        """The copy. What it has replaces that of an older file, and is added to a new one."""
+    def _restore_from_backup(self) -> _Backup:
+        """Read `state.copy`, and restore from it whatever is missing or outdated in the database.
+
+        Returns an empty backup if the file is missing or damaged.
+        """
         try:
-            data = read_small(self._copy_path, _COPY_BYTES_MAX)
-            copy = msgspec.msgpack.decode(data[_CHECK_BYTES:], type=_Copy)
+            data = read_small(self._backup_path, _BACKUP_BYTES_MAX)
+            backup = msgspec.msgpack.decode(data[_CHECK_BYTES:], type=_Backup)
         except (OSError, msgspec.DecodeError):
-            return _Copy()
+            return _Backup()
         if data[:_CHECK_BYTES] != blake3(data[_CHECK_BYTES:]).digest(_CHECK_BYTES):
-            return _Copy()
+            return _Backup()
         with self.file.writing() as connection:
             (boot,) = connection.execute("SELECT boot FROM life").fetchone()
             here = {name for (name,) in connection.execute("SELECT name FROM kept").fetchall()}
-            lost = [item for item in copy.documents.items() if boot < copy.boot or item[0] not in here]
+            lost = [item for item in backup.documents.items() if boot < backup.boot or item[0] not in here]
             connection.executemany("INSERT OR REPLACE INTO kept VALUES (?, ?)", lost)
             seals = [(name, _hash(value)) for name, value in lost if name != _STARTED]
             connection.executemany("INSERT OR REPLACE INTO seal VALUES (?, ?)", seals)
-            connection.executemany("INSERT OR IGNORE INTO invitation VALUES (?, ?, ?)", copy.invitations)
-            connection.execute("UPDATE life SET boot = max(boot, ?), up_s = max(up_s, ?)", (copy.boot, copy.up_s))
-        return copy
+            connection.executemany("INSERT OR IGNORE INTO invitation VALUES (?, ?, ?)", backup.invitations)
+            connection.execute("UPDATE life SET boot = max(boot, ?), up_s = max(up_s, ?)", (backup.boot, backup.up_s))
+        return backup
 
-    def _copy_invitations(self) -> None:
-        """Bring the copy up to date with the open invitations, and with the running time by which they expire."""
-        with self._copying:
+    def _back_up_invitations(self) -> None:
+        """Write the open invitations, and the running time by which they expire, to `state.copy`."""
+        with self._backup_lock:
             with self.file.reading() as connection:
-                (self._copy.up_s,) = connection.execute("SELECT up_s FROM life").fetchone()
-                self._copy.invitations = connection.execute("SELECT * FROM invitation").fetchall()
-            self._write_copy()
+                (self._backup.up_s,) = connection.execute("SELECT up_s FROM life").fetchone()
+                self._backup.invitations = connection.execute("SELECT * FROM invitation").fetchall()
+            self._write_backup()
 
-    def _write_copy(self) -> None:
-        data = msgspec.msgpack.encode(self._copy)
-        temporary = self._copy_path.with_suffix(".new")
-        with our_errors(self._copy_path):
+    def _write_backup(self) -> None:
+        data = msgspec.msgpack.encode(self._backup)
+        temporary = self._backup_path.with_suffix(".new")
+        with our_errors(self._backup_path):
             temporary.touch(mode=0o600)
             with temporary.open("wb") as file:
                 file.write(blake3(data).digest(_CHECK_BYTES) + data)
                 file.flush()
                 fsync.sync_file(file.fileno())
-            temporary.replace(self._copy_path)
-            fsync.sync_path(self._copy_path.parent)
+            temporary.replace(self._backup_path)
+            fsync.sync_path(self._backup_path.parent)
 
-    # -- starts and time
+    # -- incarnation and running time
 
     def next_boot(self, after: int = 0, *, may_be_older: bool = False) -> int:
-        """The number of this start: 1, 2, … No number is used twice, even after a power cut.
+        """Increment and return the incarnation (start number): 1, 2, … No number is reused, even after a power cut.
 
-        `after`: the last start that another file knows. If it is unknown here, this file and its copy were put back
-        from older ones. Then, or if that `may_be`, two documents are forgotten: with an older `fence`, verdicts would
-        be carried out again on chunks that were stored again since, and with an older generation, a witness would
-        begin its log anew.
+        `after` is the highest incarnation recorded in the node's other files. If it is higher than the one stored here,
+        this file and `state.copy` were restored from a backup. In that case, or if `may_be_older` is set, two documents
+        are cleared. With an outdated `fence`, deletion records would be applied again to chunks that have since been
+        stored again. With an outdated generation in `witness`, a witness would restart its log.
         """
         with self.file.writing() as connection:
             if may_be_older or connection.execute("SELECT 1 FROM life WHERE boot < ?", (after,)).fetchone():
@@ -175,29 +183,34 @@ class NodeState:
             )
             (boot,) = connection.execute("SELECT boot FROM life").fetchone()
             connection.executemany(
-                "INSERT OR REPLACE INTO kept VALUES (?, ?)", [(_STARTED, b"%d" % boot)] * self._has_new_sums()
+                "INSERT OR REPLACE INTO kept VALUES (?, ?)", [(_STARTED, b"%d" % boot)] * self._checksums_are_current()
             )
             names = [name for (name,) in connection.execute("SELECT name FROM kept").fetchall()]
-        documents = {name: self.get(name) or b"" for name in names if _is_only_here(name)}  # raises if one is damaged
-        with self._copying:
-            self._copy = _Copy(int(boot), documents | ({_STARTED: b"%d" % boot} if self._has_new_sums() else {}))
-        self._copy_invitations()
+        documents = {name: self.get(name) or b"" for name in names if _needs_backup(name)}  # raises if one is damaged
+        with self._backup_lock:
+            self._backup = _Backup(
+                int(boot), documents | ({_STARTED: b"%d" % boot} if self._checksums_are_current() else {})
+            )
+        self._back_up_invitations()
         return int(boot)
 
-    def _has_new_sums(self) -> bool:
-        """False: the next start must still see that an older release was here, and write the checksums anew."""
+    def _checksums_are_current(self) -> bool:
+        """Return whether all databases next to this one have up-to-date page checksums.
+
+        If not, the next start must still see that an older release ran here, so that it rewrites the checksums.
+        """
         return all(path.parent != self.file.path.absolute().parent for path in page_checksums.unchecked)
 
     def pass_time(self, elapsed_s: float) -> None:
-        """Add to the node's running time, measured by its monotonic clock. Deletes expired invitations."""
+        """Add `elapsed_s`, measured by the monotonic clock, to the running time, and delete expired invitations."""
         if not elapsed_s >= 0:
-            raise ValueError(f"time does not run backwards: {elapsed_s}")
+            raise ValueError(f"elapsed time must not be negative, got {elapsed_s}")
         with self.file.writing() as connection:
             connection.execute("UPDATE life SET up_s = up_s + ?", (elapsed_s,))
             connection.execute("DELETE FROM invitation WHERE expires_at_up_s <= (SELECT up_s FROM life)")
-        if self._copy.invitations:
+        if self._backup.invitations:
             with suppress(StoreFull):  # the time itself is saved, and the next call tries again
-                self._copy_invitations()
+                self._back_up_invitations()
 
     # -- invitations
 
@@ -206,23 +219,24 @@ class NodeState:
     ) -> None:
         """Add an invitation that expires after `expires_s` seconds of running time.
 
-        `elapsed_s`: time since the last `pass_time`; the default makes it last slightly longer. InvalidInput: there are
-        `INVITATIONS_OPEN_MAX` already.
+        `elapsed_s` is the time since the last `add_running_time`; the default makes the invitation last slightly
+        longer. Raises InvalidInput if `INVITATIONS_OPEN_MAX` invitations are already open.
         """
         with self.file.writing() as connection:
             connection.execute("DELETE FROM invitation WHERE expires_at_up_s <= (SELECT up_s FROM life)")
             (open_now,) = connection.execute("SELECT COUNT(*) FROM invitation").fetchone()
             if open_now >= INVITATIONS_OPEN_MAX:
-                raise InvalidInput(f"{open_now} invitations are open, which is the most; wait until some expire")
+                raise InvalidInput(f"{open_now} invitations are open, which is the maximum; wait until some expire")
             connection.execute(
                 "INSERT INTO invitation SELECT ?, ?, up_s + ? FROM life", (secret_hash, role, elapsed_s + expires_s)
             )
-        self._copy_invitations()
+        self._back_up_invitations()
 
     def invitation_role(self, secret_hash: bytes, elapsed_s: float = 0.0) -> str | None:
-        """The role of an invitation; None if it is unknown or expired. `elapsed_s`: time since the last `pass_time`.
+        """Return the role that an invitation grants, or None if it is unknown or expired.
 
-        The log decides whether it was used already.
+        `elapsed_s` is the time since the last `add_running_time`. Whether the invitation was already used is decided by
+        the replicated log, not here.
         """
         with self.file.reading() as connection:
             row = connection.execute(
@@ -232,20 +246,20 @@ class NodeState:
         return None if row is None else str(row[0])
 
     def invitations(self) -> frozenset[bytes]:
-        """The hashes of the secrets of all invitations that had not expired at the last `pass_time`."""
+        """Return the secret hashes of all invitations that were still valid at the last `add_running_time`."""
         with self.file.reading() as connection:
             return frozenset(bytes(each) for (each,) in connection.execute("SELECT secret_hash FROM invitation"))
 
     # -- addresses
 
     def address_records(self) -> list[bytes]:
-        """The newest signed record of each node, by node id."""
+        """Return the newest signed address record of each node, ordered by node id."""
         with self.file.reading() as connection:
             rows = connection.execute("SELECT record FROM address_record ORDER BY node").fetchall()
         return [bytes(record) for (record,) in rows]
 
     def keep_address_record(self, node: NodeId, record: bytes, sequence: int) -> None:
-        """Store a node's record, unless there is one with the same or a higher sequence (0 … 2^64 - 1)."""
+        """Save a node's address record, unless one with the same or a higher `sequence` (0 … 2^64 - 1) is stored."""
         with self.file.writing() as connection:
             connection.execute(
                 "INSERT INTO address_record VALUES (?, ?, ?) ON CONFLICT (node) DO UPDATE"
@@ -254,15 +268,15 @@ class NodeState:
             )
 
 
-# -- Copies to be made
+# -- The resync queue
 #
-# An item is a chunk and a holder that should have a copy of it and has not. Items are deleted only by `done`. Which
-# items are in progress is known in memory only, so after a crash they are due again. A failed item waits, twice as long
-# after each failure, up to `RESYNC_BACKOFF_S_MAX`. Chunks with the fewest copies come first, since they are the most
+# An item is a pair of a chunk and a holder that should have a copy of it but does not. Only `done` deletes items. Which
+# items are in progress is tracked only in memory, so after a crash they are due again. A failed item is retried with
+# exponential backoff, up to `RESYNC_BACKOFF_S_MAX`. Chunks with the fewest copies come first, since they are the most
 # likely to be lost.
 #
-# `now` is in seconds of a clock that continues across restarts, usually the wall clock. If it is set back, `take` moves
-# attempts that lie in the future to now, with the rest of their wait.
+# `now` is in seconds of a clock that continues across restarts, usually the wall clock. If that clock is set back,
+# `take` moves attempts that now lie in the future to the present, keeping their backoff.
 Item = tuple[Address, NodeId]
 COPIES_UNKNOWN = 1  # treated like a chunk with a single copy
 _ERROR_CHARACTERS_MAX = 500  # of the last failure's message
@@ -270,22 +284,28 @@ _DOUBLINGS_MAX = 32  # 2**32 exceeds every limit
 
 
 class ResyncQueue:
-    """The queue of copies that this node should make. Blocking, threads, durability and errors as for `NodeState`."""
+    """The persistent queue of missing chunk copies that this node should create.
+
+    All methods do blocking I/O and may be called from any thread. Durability and errors are as for `NodeState`.
+    """
 
     def __init__(self, state: NodeState) -> None:
-        """Use the queue in a node's state. There may be only one: it knows which items are in progress."""
+        """Use the queue stored in `state`. Create only one instance, since it tracks the items in progress in
+        memory.
+        """
         self._file = state.file
-        self._taken: set[Item] = set()
-        self._taking = threading.Lock()
-        self._counting = threading.Lock()
-        self._counted: dict[int, int] | None = None  # items by copies, since counting a long queue is slow
+        self._in_progress: set[Item] = set()
+        self._in_progress_lock = threading.Lock()
+        self._counts_lock = threading.Lock()
+        # Items per number of copies; cached, since counting a long queue is slow
+        self._cached_counts: dict[int, int] | None = None
 
     def add_all(self, items: Sequence[Item], now: float, copies: int = COPIES_UNKNOWN) -> None:
-        """Add items that are due at once. `copies`: how many other copies of each chunk are known.
+        """Add items that are due immediately. `copies` is the number of known existing copies of each chunk.
 
-        An item that is queued already keeps its age and backoff; only `copies` is updated.
+        An item that is already queued keeps its age and backoff; only `copies` is updated.
         """
-        moved: Counter[int] = Counter()
+        deltas: Counter[int] = Counter()
         self._counts()
         with self._file.writing() as connection:
             for address, holder in items:
@@ -297,34 +317,35 @@ class ResyncQueue:
                     )
                 else:
                     connection.execute("UPDATE resync SET copies = ? WHERE address = ? AND holder = ?", (copies, *key))
-                    moved[row[0]] -= 1
-                moved[copies] += 1
-        self._count(moved)
+                    deltas[row[0]] -= 1
+                deltas[copies] += 1
+        self._update_counts(deltas)
 
     def take(self, now: float, limit: int, least: int = 0, most: int = COPIES_MAX) -> list[Item]:
-        """At most `limit` due items of those chunks with the fewest copies, `least` to `most`; the longest due first.
+        """Return up to `limit` due items and mark them as in progress, longest overdue first.
 
-        They are not returned again until `done`, `failed` or `give_back`.
+        Only chunks with `least` to `most` copies are considered, and among those only the ones with the fewest copies.
+        The items are not returned again until `done`, `failed` or `requeue` is called for them.
         """
-        with self._taking:
+        with self._in_progress_lock:
             self._handle_clock_set_back(now)
-            for copies in self._classes(least, most):
+            for copies in self._copy_counts(least, most):
                 with self._file.reading() as connection:
                     rows = connection.execute(
                         "SELECT address, holder FROM resync WHERE copies = ? AND due_at <= ?"
                         " ORDER BY due_at, address, holder LIMIT ?",
-                        (copies, now, limit + len(self._taken)),
+                        (copies, now, limit + len(self._in_progress)),
                     ).fetchall()
                 due = [(Address(address), NodeId(holder)) for address, holder in rows]
-                found = [item for item in due if item not in self._taken][:limit]
+                found = [item for item in due if item not in self._in_progress][:limit]
                 if found:
-                    self._taken.update(found)
+                    self._in_progress.update(found)
                     return found
             return []
 
     def done(self, items: Sequence[Item]) -> None:
-        """Delete these items: the holders have their copies or no longer need them. Idempotent."""
-        moved: Counter[int] = Counter()
+        """Delete these items, because the holders now have their copies or no longer need them. Idempotent."""
+        deltas: Counter[int] = Counter()
         self._counts()
         with self._file.writing() as connection:
             for address, holder in items:
@@ -332,12 +353,12 @@ class ResyncQueue:
                 row = connection.execute("SELECT copies FROM resync WHERE address = ? AND holder = ?", key).fetchone()
                 if row is not None:
                     connection.execute("DELETE FROM resync WHERE address = ? AND holder = ?", key)
-                    moved[row[0]] -= 1
-        self._count(moved)
+                    deltas[row[0]] -= 1
+        self._update_counts(deltas)
         self.give_back(items)
 
     def forget(self, addresses: Sequence[Address]) -> None:
-        """Delete the items of these chunks, whoever lacks them."""
+        """Delete the items of these chunks, for all holders."""
         with self._file.reading() as connection:
             items = [
                 (address, NodeId(holder))
@@ -348,7 +369,7 @@ class ResyncQueue:
             self.done(items)
 
     def failed(self, address: Address, holder: NodeId, now: float, error: str) -> None:
-        """Note a failure: the item waits, twice as long as the last time."""
+        """Record a failed attempt, and double the item's backoff."""
         key = (address.digest, holder.digest)
         with self._file.writing() as connection:
             row = connection.execute("SELECT attempts FROM resync WHERE address = ? AND holder = ?", key).fetchone()
@@ -362,25 +383,30 @@ class ResyncQueue:
         self.give_back([(address, holder)])
 
     def postpone(self, holder: NodeId, now: float, error: str) -> None:
-        """This holder is away: `failed` for all its items that are due, in one transaction."""
+        """Record a failed attempt for all due items of an unreachable holder, in one transaction."""
         wait = (now, RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN, _DOUBLINGS_MAX)
         values = (now, *wait, error[:_ERROR_CHARACTERS_MAX], now, holder.digest)
-        classes = self._classes(0, COPIES_MAX)
+        copy_counts = self._copy_counts(0, COPIES_MAX)
         with self._file.writing() as connection:
             connection.executemany(
                 "UPDATE resync SET attempts = attempts + 1, tried_at = ?,"
                 " due_at = ? + min(?, ? * (1 << min(attempts, ?))), error = ?"
                 " WHERE due_at <= ? AND holder = ? AND copies = ?",
-                [(*values, copies) for copies in classes],
+                [(*values, copies) for copies in copy_counts],
             )
 
     def give_back(self, items: Sequence[Item]) -> None:
-        """Return items without a result: they stay due. Writes nothing, so it works on a full disk."""
-        with self._taking:
-            self._taken.difference_update(items)
+        """Mark items as no longer in progress, so that they are due again. Writes nothing, so it works on a full
+        disk.
+        """
+        with self._in_progress_lock:
+            self._in_progress.difference_update(items)
 
     def hurry(self, holder: NodeId | None, now: float) -> None:
-        """Make all items of this holder (None: all items) due at once, because it or a source is back."""
+        """Make all items of `holder` due immediately, because it or a source of its chunks is reachable again.
+
+        If `holder` is None, this applies to all items.
+        """
         with self._file.writing() as connection:
             if holder is None:
                 connection.execute("UPDATE resync SET due_at = ? WHERE due_at > ?", (now, now))
@@ -390,13 +416,13 @@ class ResyncQueue:
                 )
 
     def length(self, least: int = 0, most: int = COPIES_MAX) -> int:
-        """The number of items of chunks with `least` to `most` copies, including those in progress."""
+        """Return the number of items for chunks with `least` to `most` copies, including items in progress."""
         return sum(count for copies, count in self._counts().items() if least <= copies <= most)
 
     def oldest(self, now: float, least: int = 0, most: int = COPIES_MAX) -> float | None:
-        """The age of the oldest of these items in seconds, or None."""
+        """Return the age in seconds of the oldest item for chunks with `least` to `most` copies, or None."""
         ages: list[float] = []
-        for copies in self._classes(least, most):
+        for copies in self._copy_counts(least, most):
             with self._file.reading() as connection:
                 (added_at,) = connection.execute(
                     "SELECT MIN(added_at) FROM resync WHERE copies = ?", (copies,)
@@ -406,21 +432,23 @@ class ResyncQueue:
         return max(ages, default=None)
 
     def _counts(self) -> dict[int, int]:
-        with self._counting:
-            if self._counted is None:
+        with self._counts_lock:
+            if self._cached_counts is None:
                 with self._file.reading() as connection:
-                    self._counted = dict(connection.execute("SELECT copies, COUNT(*) FROM resync GROUP BY copies"))
-            return dict(self._counted)
+                    self._cached_counts = dict(
+                        connection.execute("SELECT copies, COUNT(*) FROM resync GROUP BY copies")
+                    )
+            return dict(self._cached_counts)
 
-    def _count(self, moved: Mapping[int, int]) -> None:
-        """Update the counts."""
-        with self._counting:
-            assert self._counted is not None, "counted before anything was changed"
-            for copies, count in moved.items():
-                self._counted[copies] = self._counted.get(copies, 0) + count
+    def _update_counts(self, deltas: Mapping[int, int]) -> None:
+        """Add `deltas` to the cached number of items per number of copies."""
+        with self._counts_lock:
+            assert self._cached_counts is not None, "the counts must be loaded before the queue is changed"
+            for copies, count in deltas.items():
+                self._cached_counts[copies] = self._cached_counts.get(copies, 0) + count
 
-    def _classes(self, least: int, most: int) -> list[int]:
-        """The numbers of copies that queued chunks have, ascending."""
+    def _copy_counts(self, least: int, most: int) -> list[int]:
+        """Return the distinct numbers of copies among queued chunks, from `least` to `most`, in ascending order."""
         return sorted(copies for copies, count in self._counts().items() if count and least <= copies <= most)
 
     def _handle_clock_set_back(self, now: float) -> None:
@@ -437,13 +465,13 @@ class ResyncQueue:
 # -- The file
 #
 #     kept             small named documents
-#     seal             the hash of each document, since the checksums of pages do not show that an older one came back
-#     life             one row: the number of starts and the total running time
+#     seal             the hash of each document, since page checksums do not detect a page that was rolled back
+#     life             one row: the incarnation and the total running time
 #     invitation       this node's open invitations, by hash
 #     address_record   the newest signed addresses of each node
-#     resync           copies to be made: one row for each chunk and holder
+#     resync           the resync queue: one row per chunk and holder
 #
-# Every change is one synced transaction (WAL, `synchronous=FULL`). One connection is enough: nothing here is large or
+# Every change is one fsynced transaction (WAL, `synchronous=FULL`). One connection is enough: nothing here is large or
 # used often.
 MARKER = int.from_bytes(b"dfsN", "big")
 SCHEMA_VERSION = 1
@@ -471,10 +499,10 @@ def _hash(document: bytes) -> bytes:
 
 
 class StateFile(SharedFile):
-    """The open file."""
+    """The connection to state.sqlite, shared by `NodeState` and `ResyncQueue`."""
 
     def __init__(self, path: Path) -> None:
-        """As `NodeState`."""
+        """Open or create the file. Raises FileDamaged if it is damaged, and StoreError if it is otherwise unusable."""
         super().__init__(path, marker=MARKER, schema_version=SCHEMA_VERSION, schema=_SCHEMA)
         with self.writing() as connection:
             connection.execute(_SEAL)  # files of older releases lack it

@@ -1,15 +1,15 @@
-"""Chunks in object storage: a service that speaks S3, or a mounted folder. One object a chunk.
+"""The chunk store in object storage (an S3 or Azure service, or a mounted directory), with one object per chunk.
 
-    dfs-owner.json              the node that these chunks belong to, and its cluster
+    dfs-owner.json              the node that owns these chunks, and its cluster
     chunks/<3 hex>/<64 hex>     a chunk
-    snapshots/<64 hex>          empty; its date tells when the root of this catalog snapshot was put
+    snapshots/<64 hex>          empty; its mtime is when the root of this catalog snapshot was uploaded
     quarantine/<64 hex>.<8 hex> a damaged copy
 
-A service that does not answer says nothing about chunks: that is a StoreError. "Not found" may also come from a deleted
-bucket, a wrong endpoint or an unmounted folder. So it counts only while the owner's marker can be read.
+An unreachable service raises StoreError, which implies nothing about any chunk. "Not found" may also be caused by a
+deleted bucket, a wrong endpoint or an unmounted disk, so it is trusted only while `dfs-owner.json` can be read.
 
-`ObjectIndex` knows locally what is held. Putting a chunk is one request, reading it one, deleting it one; `has`, `list`
-and `usage` need none.
+A local `ObjectIndex` lists the stored chunks. Writing, reading or deleting a chunk takes one request; `has`, `list` and
+`usage` take none.
 """
 
 from __future__ import annotations
@@ -48,135 +48,162 @@ SNAPSHOTS = "snapshots"
 FORMAT = 1
 _CHUNK = re.compile(r"chunks/([0-9a-f]{3})/(\1[0-9a-f]{61})")
 _HERE = "this node"
-_EMPTY = Address.of(b"")  # any other chunk without bytes is what a power cut has left
-_AT_ONCE_MIN = 2  # uploads: one that hangs does not stop the others
+_EMPTY = Address.of(b"")  # any other chunk of size 0 is the remnant of a power cut
+_CONCURRENT_UPLOADS_MIN = 2  # so that one hanging upload does not block all others
 _log = logging.getLogger(__name__)
 
 
 class Objects(Protocol):
-    """The requests. Methods block. StoreError: the service cannot be reached or refuses; nothing follows from that."""
+    """A minimal client for object storage. All methods do blocking I/O.
+
+    They raise StoreError if the service is unreachable or rejects the request, which implies nothing about the object.
+    """
 
     def begin(self) -> None:
-        """The place is this node's, and no other request was made."""
+        """Prepare for use. Called once this node is known to own the location, before any chunk is accessed."""
 
     def get(self, name: str, limit_bytes: int) -> bytes | None:
-        """None: there is no such object. ValueError: it is larger than `limit_bytes`, or cannot be read completely."""
+        """Return an object's content, or None if it does not exist.
+
+        Raises ValueError if it is larger than `limit_bytes` or cannot be read completely.
+        """
 
     def get_range(self, name: str, start: int, length: int) -> bytes | None:
-        """The range must lie within the object. ValueError: it cannot be read."""
+        """Return a byte range, which must lie within the object, or None if the object does not exist.
+
+        Raises ValueError if the range cannot be read.
+        """
 
     def size_of(self, name: str) -> int | None:
-        """None: there is no such object."""
+        """Return an object's size in bytes, or None if it does not exist."""
 
     def sync(self, name: str) -> None:
-        """Make an object durable that an earlier run wrote. Others are durable when they are written."""
+        """Make an object durable that was written before a restart. Objects written since are already durable."""
 
     def put(self, name: str, data: Buffer) -> None:
-        """Write an object, or replace it. It is whole or not there."""
+        """Create or replace an object atomically."""
 
     def put_new(self, name: str, data: Buffer) -> bool:
-        """Write a small object. False: there is one. Not every service notices this if two write at once."""
+        """Create a small object, or return False if it exists. Not every service detects two concurrent creations."""
 
     def set_aside(self, name: str, target: str) -> bool:
-        """Give an object another name. It may also keep the old one. False: there is no such object."""
+        """Move an object to the name `target`, or copy it if moving is not supported. Return False if it is missing."""
 
     def delete(self, name: str) -> None:
-        """Does nothing if there is none."""
+        """Delete an object. Does nothing if it does not exist."""
 
     def list(self, prefix: str) -> Iterator[list[Listed]]:
-        """Pages of objects, in any order."""
+        """Yield pages of the objects below `prefix`, in any order."""
 
 
-def connected(place: ObjectPlace, *, synced: bool = True) -> Objects:
-    """ConfigError: there are no credentials, or the folder is not there."""
-    if place.folder is None:
+def connected(url: ObjectPlace, *, synced: bool = True) -> Objects:
+    """Return a client for the object storage at `url`.
+
+    Raises ConfigError if credentials are missing, or if a file:// directory does not exist.
+    """
+    if url.folder is None:
         from dfs_core.store.object_service import ServiceObjects  # needs a library that few nodes have
 
-        return ServiceObjects(place)
-    if not place.folder.is_dir():
-        raise ConfigError(f"{place.folder} is not a folder: is its disk mounted?")
-    return FolderObjects(place.folder, OWNER_NAME, synced=synced)
+        return ServiceObjects(url)
+    if not url.folder.is_dir():
+        raise ConfigError(f"{url.folder} is not a directory: is its disk mounted?")
+    return FolderObjects(url.folder, OWNER_NAME, synced=synced)
 
 
-# -- whose they are
+# -- ownership
 
 
 class Owner(NamedTuple):
-    """`cluster`: empty if the node of an older release claimed the place and has not started since."""
+    """The node that owns a location in object storage, as recorded in `dfs-owner.json`.
+
+    `cluster` is empty if the node claimed the location under an older release and has not started since.
+    """
 
     node: str
     cluster: str = ""
 
 
 def owner_of(objects: Objects) -> Owner | None:
-    """Whom a place belongs to; None: nobody. StoreError: it does not say, or cannot be reached."""
+    """Return the owner of a location in object storage, or None if it has not been claimed.
+
+    Raises StoreError if the owner file is damaged or from a newer dfs, or if the service is unreachable.
+    """
     try:
         text = objects.get(OWNER_NAME, 4096)
         if text is None:
             return None
-        said = json.loads(text)
-        owner, version = Owner(str(said["node"]), str(said.get("cluster", ""))), int(said["format"])
+        fields = json.loads(text)
+        owner, version = Owner(str(fields["node"]), str(fields.get("cluster", ""))), int(fields["format"])
     except (ValueError, TypeError, KeyError):
-        raise StoreError(f"{OWNER_NAME} is damaged: restore it, or delete it to give the place to a new node") from None
+        raise StoreError(
+            f"{OWNER_NAME} is damaged: restore it, or delete it so that a new node can take over"
+        ) from None
     if version > FORMAT:
         raise StoreError(f"{OWNER_NAME} was written by a newer dfs (format {version}): upgrade dfs")
     return owner
 
 
-def _marker(owner: Owner) -> bytes:
+def _encode_owner(owner: Owner) -> bytes:
     named = {"cluster": owner.cluster} if owner.cluster else {}
     return json.dumps({"format": FORMAT, "node": owner.node, **named}).encode() + b"\n"
 
 
-def check_owner(objects: Objects, place: ObjectPlace, node: str) -> Owner:
-    """StoreError unless the place belongs to `node`."""
+def check_owner(objects: Objects, url: ObjectPlace, node: str) -> Owner:
+    """Return the owner of the location. Raises StoreError unless that is `node`."""
     owner = owner_of(objects)
     if owner is None:
         raise StoreError(
-            f"{place.text} has no {OWNER_NAME}, so it is not where the chunks of this node are: check the address, the"
-            " bucket and the disk"
+            f"{url.text} has no {OWNER_NAME}, so this node's chunks are not there: check the URL, the bucket and"
+            " the disk"
         )
     if owner.node != node:
-        raise StoreError(f"{place.text} belongs to node {owner.node}: give each node a prefix of its own")
+        raise StoreError(f"{url.text} belongs to node {owner.node}: give each node its own prefix")
     return owner
 
 
-def claim(place: ObjectPlace, node: str) -> bool:
-    """Make the place that of `node`. True: it was nobody's. StoreError: it is another node's, or cannot be reached."""
-    objects = connected(place)
-    made = False
+def claim(url: ObjectPlace, node: str) -> bool:
+    """Record `node` as the owner of a location in object storage. Return True if it had no owner before.
+
+    Raises StoreError if another node owns the location or the service is unreachable.
+    """
+    objects = connected(url)
+    created = False
     if owner_of(objects) is None:
-        made = objects.put_new(OWNER_NAME, _marker(Owner(node)))  # False: another was faster, or the answer was lost
-    owner = owner_of(objects) or Owner("")  # read again, since not every service refuses a second one
+        # This returns False if another node won the race, or if the response was lost.
+        created = objects.put_new(OWNER_NAME, _encode_owner(Owner(node)))
+    owner = owner_of(objects) or Owner("")  # read it back, since not every service rejects a second writer
     if owner.node != node:
         raise StoreError(
-            f"{place.text} belongs to node {owner.node}: choose another prefix. If that node is gone for good, delete"
-            f" {OWNER_NAME} there"
+            f"{url.text} belongs to node {owner.node}: choose another prefix. If that node is permanently gone,"
+            f" delete {OWNER_NAME} there"
         )
-    return made
+    return created
 
 
-def give_up(place: ObjectPlace, node: str) -> None:
-    """Undo `claim`."""
-    objects = connected(place)
+def give_up(url: ObjectPlace, node: str) -> None:
+    """Undo `claim`: delete the owner file if it names `node`."""
+    objects = connected(url)
     owner = owner_of(objects)
     if owner is not None and owner.node == node:
         objects.delete(OWNER_NAME)
 
 
-# -- the store
+# -- the chunk store
 
 
-class _Line:
-    """Lets fewer uploads run at once while they are slow, so that each gets through before its sender gives up."""
+class _UploadLimiter:
+    """An adaptive limit on concurrent uploads.
+
+    The limit shrinks while uploads are slow, so that each one finishes before the node that sent the chunk times out.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock, self._changed = clock, asyncio.Event()
-        self._running, self._most = 0, AT_ONCE
+        self._running, self._limit = 0, AT_ONCE
 
     @contextlib.asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        while self._running >= self._most:
+        while self._running >= self._limit:
             self._changed.clear()
             await self._changed.wait()
         self._running += 1
@@ -186,23 +213,24 @@ class _Line:
         finally:
             slow = self._clock.now() - began > SLOW_S
             self._running -= 1
-            self._most = max(_AT_ONCE_MIN, self._most // 2) if slow else min(AT_ONCE, self._most + 1)
+            self._limit = max(_CONCURRENT_UPLOADS_MIN, self._limit // 2) if slow else min(AT_ONCE, self._limit + 1)
             self._changed.set()
 
 
 class ObjectChunkStore(ChunkStore):
-    """Opened by `open`."""
+    """The async chunk store in object storage. It runs a `BlockingObjectStore` in threads. Create it with `open`."""
 
     def __init__(self, chunks: ObjectChunks) -> None:
         self._chunks = chunks
         self._threads = ThreadPoolExecutor(AT_ONCE, "objects")
-        self._uploads = ThreadPoolExecutor(AT_ONCE, "uploads")  # others do not wait for a slow one
-        self._line = _Line(SystemClock())
+        # A separate pool, so that slow uploads do not delay other requests.
+        self._uploads = ThreadPoolExecutor(AT_ONCE, "uploads")
+        self._upload_limiter = _UploadLimiter(SystemClock())
 
     @classmethod
     async def open(
         cls,
-        place: ObjectPlace,
+        url: ObjectPlace,
         *,
         index: Path,
         node: str,
@@ -210,14 +238,15 @@ class ObjectChunkStore(ChunkStore):
         durability: Durability = "durable",
         cluster: str = "",
     ) -> ObjectChunkStore:
-        """The chunks of `node` at `place`. `index`: a local file, which is made by listing them if it is missing.
+        """Open the chunk store of `node` at `url`.
 
-        StoreError: the place belongs to another node or to none, or it cannot be reached and there is no index.
+        `index` is the path of the local index, which is rebuilt by listing the chunks if it is missing. Raises
+        StoreError if `node` does not own the location, or if the service is unreachable and there is no index.
         """
         return cls(
             await finish_in_thread(
                 ObjectChunks,
-                place,
+                url,
                 index=index,
                 owner=Owner(node, cluster),
                 capacity_bytes=capacity_bytes,
@@ -225,38 +254,40 @@ class ObjectChunkStore(ChunkStore):
             )
         )
 
-    async def _ask(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    async def _in_thread(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         return await finish_in(self._threads, call, *args, **kwargs)
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
-        async with self._line.turn():
+        async with self._upload_limiter.turn():
             return await finish_in(self._uploads, self._chunks.put, address, data, verify)
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
-        return await self._ask(self._chunks.get, address, verify)
+        return await self._in_thread(self._chunks.get, address, verify)
 
     async def has(self, address: Address) -> bool:
         return (await self.which([address]))[0]
 
     async def which(self, addresses: Sequence[Address]) -> list[bool]:
         found = await finish_in_thread(self._chunks.find, addresses)
-        return [entry is not None and await self._settled(entry) is not None for entry in found]
+        return [entry is not None and await self._confirmed(entry) is not None for entry in found]
 
-    async def _settled(self, entry: Entry) -> Entry | None:
-        """The entry, once the service has confirmed it; None: there is no such chunk."""
-        return entry if entry.sure else await self._ask(self._chunks.settled, entry.address)
+    async def _confirmed(self, entry: Entry) -> Entry | None:
+        """Return the entry, checking with the service first if it is unconfirmed. Returns None if the chunk is
+        absent.
+        """
+        return entry if entry.sure else await self._in_thread(self._chunks.settled, entry.address)
 
     async def delete(self, address: Address) -> bool:
-        return await self._ask(self._chunks.delete, address)
+        return await self._in_thread(self._chunks.delete, address)
 
     async def quarantine(self, address: Address) -> bool:
-        return await self._ask(self._chunks.quarantine, address)
+        return await self._in_thread(self._chunks.quarantine, address)
 
     async def list(self, after: Address | None, limit: int) -> list[tuple[Address, int]]:
         if limit < 1:
-            raise ValueError(f"a page has at least one chunk, got {limit}")
+            raise ValueError(f"the limit must be at least one chunk, got {limit}")
         while page := await finish_in_thread(self._chunks.page, after, limit):
-            settled = [await self._settled(entry) for entry in page]
+            settled = [await self._confirmed(entry) for entry in page]
             held = [(entry.address, entry.size_bytes) for entry in settled if entry is not None]
             if held:
                 return held
@@ -270,7 +301,7 @@ class ObjectChunkStore(ChunkStore):
         return await finish_in_thread(self._chunks.usage)
 
     async def recount(self) -> None:
-        await self._ask(self._chunks.recount)
+        await self._in_thread(self._chunks.recount)
 
     async def close(self) -> None:
         for threads in (self._threads, self._uploads):
@@ -279,27 +310,30 @@ class ObjectChunkStore(ChunkStore):
 
 
 def noted_roots(objects: Objects) -> dict[Address, float]:
-    """The roots of catalog snapshots, and when each was put by the clock of the service."""
+    """Return the roots of catalog snapshots, each with its upload time according to the service's clock."""
     found = [each for page in objects.list(SNAPSHOTS) for each in page]
     return {Address.parse(each.name.rpartition("/")[2]): each.stored_s for each in found}
 
 
 class ObjectChunks:
-    """Every call blocks and may run in any thread, many at once. Promises and errors are those of `ChunkStore`."""
+    """The blocking part of the chunk store in object storage.
+
+    Methods may be called from many threads concurrently. Guarantees and errors are those of `ChunkStore`.
+    """
 
     def __init__(
-        self, place: ObjectPlace, *, index: Path, owner: Owner, capacity_bytes: int, durability: Durability
+        self, url: ObjectPlace, *, index: Path, owner: Owner, capacity_bytes: int, durability: Durability
     ) -> None:
-        self._place, (self._node, self._cluster) = place, owner
+        self._url, (self._node, self._cluster) = url, owner
         self.capacity_bytes = capacity_bytes
         synced = durability == "durable"
-        self._objects = connected(place, synced=synced)
-        if not index.exists():  # a folder with an index has its chunks in object storage
-            check_owner(self._objects, place, owner.node)
+        self._objects = connected(url, synced=synced)
+        if not index.exists():  # check first: an index marks the data directory as one that uses object storage
+            check_owner(self._objects, url, owner.node)
         self._index = ObjectIndex(index, synced=synced)
-        self._change = threading.Condition()  # guards all below
-        self._busy = AddressLocks(self._change)
-        self._changed: set[Address] | None = None  # while the chunks are listed: what changed since
+        self._condition = threading.Condition()  # guards the attributes below
+        self._locks = AddressLocks(self._condition)
+        self._changed: set[Address] | None = None  # during a recount: the chunks changed since it began
         self._recounting = threading.Lock()
         try:
             self._start()
@@ -311,24 +345,24 @@ class ObjectChunks:
         try:
             owner_of(self._objects)
         except StoreError as error:
-            if not self._index.covers(self._place.where):
+            if not self._index.covers(self._url.where):
                 raise
-            _log.warning("the node starts without its chunks: %s", error)
+            _log.warning("object storage is unavailable, so the node starts without access to its chunks: %s", error)
             return
-        owner = check_owner(self._objects, self._place, self._node)
+        owner = check_owner(self._objects, self._url, self._node)
         self._objects.begin()
-        if self._cluster and not owner.cluster:  # with it, a recovery sheet of another cluster is noticed at once
+        if self._cluster and not owner.cluster:  # lets recovery reject another cluster's recovery sheet immediately
             with contextlib.suppress(StoreError):
-                self._objects.put(OWNER_NAME, _marker(owner._replace(cluster=self._cluster)))
-        if not self._index.covers(self._place.where):
+                self._objects.put(OWNER_NAME, _encode_owner(owner._replace(cluster=self._cluster)))
+        if not self._index.covers(self._url.where):
             self.recount()
 
     def close(self) -> None:
-        """No other call may be running or follow."""
+        """Close the index. No other call may be in progress or follow."""
         self._index.close()
 
-    def _changed_meanwhile(self) -> list[Address]:
-        with self._change:
+    def _changed_during_recount(self) -> list[Address]:
+        with self._condition:
             return list(self._changed or ())
 
     def _changing(self, address: Address) -> contextlib.AbstractContextManager[None]:
@@ -338,7 +372,7 @@ class ObjectChunks:
             if self._changed is not None:
                 self._changed.add(address)
 
-        return self._busy.locked(address, begin)
+        return self._locks.locked(address, begin)
 
     # -- reading
 
@@ -348,28 +382,31 @@ class ObjectChunks:
         try:
             return self._read(address, verify)
         except ChunkNotFound:
-            self.settled(address, doubted=True)
+            self.settled(address, recheck=True)
             raise
 
     def _read(self, address: Address, verify: bool) -> bytes:
         try:
             data = self._objects.get(chunk_name(address), SEALED_BYTES_MAX)
         except ValueError:
-            check_owner(self._objects, self._place, self._node)  # a disk that was unplugged has no readable file at all
+            check_owner(self._objects, self._url, self._node)  # on an unplugged disk, every file is unreadable
             raise ChunkCorrupt(str(address), _HERE) from None
         if data is None:
-            check_owner(self._objects, self._place, self._node)
+            check_owner(self._objects, self._url, self._node)
             raise _not_found(address)
         if verify:
             check_content(address, data, _HERE)
         return data
 
     def find(self, addresses: Sequence[Address]) -> list[Entry | None]:
-        """What the index says. A chunk that is being put or deleted is not held."""
+        """Return the index entry for each address, or None if the chunk is absent or is being written or deleted."""
         return [self._unless_busy(self._index.find(address)) for address in addresses]
 
     def page(self, after: Address | None, limit: int) -> list[Entry]:
-        """As `find`, in address order. Empty only at the end."""
+        """Return up to `limit` index entries following `after`, omitting chunks that are being written or deleted.
+
+        An empty page marks the end.
+        """
         while page := self._index.page(after, limit):
             settled = [entry for entry in page if self._unless_busy(entry) is not None]
             if settled:
@@ -380,32 +417,35 @@ class ObjectChunks:
     def _unless_busy(self, entry: Entry | None) -> Entry | None:
         if entry is None or entry.sure:
             return entry
-        with self._change:
-            return None if entry.address in self._busy.addresses else entry
+        with self._condition:
+            return None if entry.address in self._locks.addresses else entry
 
-    def settled(self, address: Address, *, doubted: bool = False) -> Entry | None:
-        """Ask the service if it is unsure or `doubted` whether it has this chunk. None: it has not."""
+    def settled(self, address: Address, *, recheck: bool = False) -> Entry | None:
+        """Return a chunk's index entry, or None if the chunk is absent.
+
+        If the entry is unconfirmed or `recheck` is set, check with the service first and correct the index.
+        """
         with self._changing(address):
-            return self._settle(address, doubted)
+            return self._confirm(address, recheck)
 
-    def _settle(self, address: Address, doubted: bool = False) -> Entry | None:
+    def _confirm(self, address: Address, recheck: bool = False) -> Entry | None:
         entry = self._index.find(address)
-        if entry is None or (entry.sure and not doubted):
+        if entry is None or (entry.sure and not recheck):
             return entry
         size_bytes = self._objects.size_of(chunk_name(address))
         if size_bytes is None:
-            check_owner(self._objects, self._place, self._node)
+            check_owner(self._objects, self._url, self._node)
             self._index.remove(address)
             return None
-        if size_bytes != entry.size_bytes:  # a power cut has left a part
-            self._set_aside(address)
+        if size_bytes != entry.size_bytes:  # a power cut left a partial file
+            self._quarantine(address)
             return None
         self._objects.sync(chunk_name(address))
         entry = Entry(address, size_bytes, sure=True)
         self._index.note(entry)
         return entry
 
-    # -- changing
+    # -- writing and deleting
 
     def put(self, address: Address, data: Buffer, verify: bool) -> bool:
         size_bytes = size_of(data)
@@ -418,16 +458,16 @@ class ObjectChunks:
                 except ChunkNotFound:
                     self._index.remove(address)
                 except ChunkCorrupt:
-                    self._set_aside(address)
+                    self._quarantine(address)
                 else:
                     self._index.note(Entry(address, found, sure=True))
                     return False
             if not self._index.note(
-                Entry(address, size_bytes, sure=False), capacity_bytes=self._room_bytes(self._on_disk())
+                Entry(address, size_bytes, sure=False), capacity_bytes=self._effective_capacity(self._disk_free_bytes())
             ):
                 raise StoreFull(
-                    f"{self._place.text} is full: the capacity of this node is {self.capacity_bytes} bytes, and a part"
-                    " of a mounted disk stays reserved; free space or add a node"
+                    f"{self._url.text} is full: this node's capacity is {self.capacity_bytes} bytes, and part of a"
+                    " mounted disk stays reserved; free up space or add a node"
                 )
             self._objects.put(chunk_name(address), data)
             if bytes(memoryview(data).cast("B")[: len(ROOT_MARKER)]) == ROOT_MARKER:
@@ -437,7 +477,7 @@ class ObjectChunks:
 
     def delete(self, address: Address) -> bool:
         with self._changing(address):
-            entry = self._settle(address)
+            entry = self._confirm(address)
             if entry is None:
                 return False
             self._delete(entry)
@@ -457,59 +497,66 @@ class ObjectChunks:
             except ChunkNotFound:
                 self._index.remove(address)
             except ChunkCorrupt:
-                self._set_aside(address)
+                self._quarantine(address)
                 return True
         return False
 
-    def _set_aside(self, address: Address) -> None:
+    def _quarantine(self, address: Address) -> None:
         entry = self._index.find(address)
         assert entry is not None
         if self._objects.set_aside(chunk_name(address), f"quarantine/{address}.{secrets.token_hex(4)}"):
             self._delete(entry)
 
-    # -- all of it
+    # -- all chunks
 
     def usage(self) -> Usage:
         totals = self._index.totals
-        on_disk = self._on_disk()
-        free_bytes = max(0, self._room_bytes(on_disk) - totals.stored_bytes - totals.unsure_bytes)
+        on_disk = self._disk_free_bytes()
+        free_bytes = max(0, self._effective_capacity(on_disk) - totals.stored_bytes - totals.unsure_bytes)
         usage = Usage(totals.chunks, totals.stored_bytes, self.capacity_bytes, free_bytes)
-        if self._place.folder is None or on_disk is None:
+        if self._url.folder is None or on_disk is None:
             return usage
         try:
-            return replace(usage, disk=disk_of(self._place.folder), disk_free_bytes=on_disk)
+            return replace(usage, disk=disk_of(self._url.folder), disk_free_bytes=on_disk)
         except OSError:  # it was just unmounted
             return usage
 
-    def _room_bytes(self, on_disk: int | None) -> int:
-        """How much may be stored: the capacity, or less if other data fills the disk. `on_disk`: see `_on_disk`."""
+    def _effective_capacity(self, on_disk: int | None) -> int:
+        """Return how many bytes may be stored in total: the capacity, or less if other data fills the disk.
+
+        `on_disk` is the result of `_disk_free_bytes`.
+        """
         stored_bytes = self._index.totals.stored_bytes
         return self.capacity_bytes if on_disk is None else min(self.capacity_bytes, stored_bytes + on_disk)
 
-    def _on_disk(self) -> int | None:
-        """The space for chunks on the disk of a mounted folder. None: unknown, or there is no disk."""
-        if self._place.folder is None:
+    def _disk_free_bytes(self) -> int | None:
+        """Return the free space for chunks on the disk of a file:// location, or None for a service or if unknown."""
+        if self._url.folder is None:
             return None
         try:
-            disk = os.statvfs(self._place.folder)
+            disk = os.statvfs(self._url.folder)
         except OSError:  # not mounted, so nothing can be stored now
             return None
-        return max(0, free_above_reserve(disk, self.capacity_bytes)) if disk.f_blocks else None  # some do not say
+        # Some file systems report no size.
+        return max(0, free_above_reserve(disk, self.capacity_bytes)) if disk.f_blocks else None
 
     def recount(self) -> None:
-        """List the chunks and correct the index. One request for 1,000 chunks, and one for each that is missing."""
+        """List the chunks in object storage and correct the index.
+
+        Takes one request per 1,000 chunks, plus one for each indexed chunk that the listing lacks.
+        """
         with self._recounting:
-            with self._change:
-                self._changed = set(self._busy.addresses)
+            with self._condition:
+                self._changed = set(self._locks.addresses)
             try:
                 self._index.begin_listing()
                 for page in self._objects.list("chunks"):
                     found = ((address_in(each.name), each.size_bytes) for each in page)
                     self._index.found((one, size) for one, size in found if one and (size or one == _EMPTY))
-                check_owner(self._objects, self._place, self._node)
-                absent = self._index.end_listing(self._place.where, self._changed_meanwhile)
+                check_owner(self._objects, self._url, self._node)
+                absent = self._index.end_listing(self._url.where, self._changed_during_recount)
             finally:
-                with self._change:
+                with self._condition:
                     self._changed = None
         for address in absent:
             self.settled(address)
@@ -519,13 +566,13 @@ class ObjectChunks:
 
 
 def chunk_name(address: Address) -> str:
-    """The name of the object with this chunk."""
+    """Return the name of the object that holds this chunk."""
     text = str(address)
     return f"chunks/{text[:3]}/{text}"
 
 
 def address_in(name: str) -> Address | None:
-    """The chunk in an object; None: it is none."""
+    """Return the chunk address in an object name, or None if the object is not a chunk."""
     found = _CHUNK.fullmatch(name)
     return Address.parse(found[2]) if found else None
 

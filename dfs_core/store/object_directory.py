@@ -1,9 +1,9 @@
-"""The objects of `objects` as files in a mounted folder. Its file system needs no hard links and no permissions.
+"""Object storage as files in a mounted directory (file://). The file system needs no hard links or permissions.
 
-    write tmp/<name>.<8 hex> · sync the file · rename it · sync the folders · return
+    write tmp/<name>.<8 hex> · fsync the file · rename it · fsync the directories · return
 
-So a file that has its name is complete, also after a power cut. One whose inode is damaged counts as missing, and so
-does what is no file.
+A file under its final name is therefore complete, even after a power cut. A file with a damaged inode counts as
+missing, and so does an entry that is not a regular file.
 """
 
 from __future__ import annotations
@@ -24,19 +24,20 @@ from dfs_core.store.base import Buffer
 from dfs_core.store.durable_io import Disk
 from dfs_core.store.object_url import Listed
 
-_NO_SYNC = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EACCES}  # of folders, on network shares
+# Errors that network shares return for the fsync of a directory.
+_FSYNC_UNSUPPORTED = {errno.EINVAL, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP, errno.EACCES}
 
 
 class FolderObjects:
-    """As `Objects`."""
+    """The `ObjectClient` for a mounted directory, with one file per object."""
 
-    def __init__(self, folder: Path, owner_name: str, *, synced: bool = True, disk: Disk | None = None) -> None:
-        """`owner_name`: the file without which the folder's disk is not mounted."""
-        self._folder, self._owner_name, self._tmp = folder, owner_name, folder / "tmp"
+    def __init__(self, directory: Path, owner_name: str, *, synced: bool = True, disk: Disk | None = None) -> None:
+        """`owner_name` is the name of the owner file. If that file is missing, the disk is assumed to be unmounted."""
+        self._root, self._owner_name, self._tmp = directory, owner_name, directory / "tmp"
         self._synced, self._disk = synced, disk or Disk()
 
     def begin(self) -> None:
-        """Remove what a crash has left half written."""
+        """Remove temporary files left by a crash."""
         with our_errors(self._tmp), contextlib.suppress(FileNotFoundError):
             for path in self._tmp.iterdir():
                 self._unlink(path)
@@ -59,7 +60,7 @@ class FolderObjects:
 
     @contextlib.contextmanager
     def _opened(self, name: str) -> Iterator[BinaryIO | None]:
-        path = self._folder / name
+        path = self._root / name
         with our_errors(path), contextlib.ExitStack() as opened:
             file = None
             try:
@@ -67,19 +68,19 @@ class FolderObjects:
             except FileNotFoundError:
                 pass
             except OSError as error:
-                if name == self._owner_name:  # without it, nothing is known of the others
+                if name == self._owner_name:  # without the owner file, "missing" cannot be trusted for any other
                     raise
-                self._pass_over(path, error)
+                self._skip_damaged(path, error)
             yield file
 
     def size_of(self, name: str) -> int | None:
-        path = self._folder / name
+        path = self._root / name
         with our_errors(path):
-            facts = self._facts(path)
-        return None if facts is None else facts.st_size
+            info = self._stat(path)
+        return None if info is None else info.st_size
 
     def sync(self, name: str) -> None:
-        path = self._folder / name
+        path = self._root / name
         if self._synced:
             with our_errors(path):
                 file = self._disk.reopen(str(path))
@@ -87,43 +88,43 @@ class FolderObjects:
                     self._disk.sync(file)
                 finally:
                     os.close(file)
-                self._sync_names(path)
+                self._fsync_parents(path)
 
     def put(self, name: str, data: Buffer) -> None:
-        if not (self._folder / self._owner_name).is_file():
-            raise StoreError(f"{self._folder} has no {self._owner_name}: is its disk mounted?")
-        path = self._folder / name
+        if not (self._root / self._owner_name).is_file():
+            raise StoreError(f"{self._root} has no {self._owner_name}: is its disk mounted?")
+        path = self._root / name
         temporary = self._tmp / f"{path.name}.{secrets.token_hex(4)}"
         with our_errors(path):
             self._disk.ensure_folder(str(self._tmp), sync=False)
             self._disk.write_new(str(temporary), data, sync=self._synced)
-            if path.is_dir():  # damage has made it, and no file can replace it
-                self._rename(path, self._folder / "quarantine" / temporary.name)
+            if path.is_dir():  # disk damage turned it into a directory, which rename cannot replace
+                self._rename(path, self._root / "quarantine" / temporary.name)
             self._rename(temporary, path)
 
     def put_new(self, name: str, data: Buffer) -> bool:
-        path = self._folder / name
+        path = self._root / name
         with our_errors(path):
             try:
                 self._disk.write_new(str(path), data, sync=self._synced)
             except FileExistsError:
                 return False
-            self._sync_names(path)
+            self._fsync_parents(path)
         return True
 
     def set_aside(self, name: str, target: str) -> bool:
-        with our_errors(self._folder / name):
+        with our_errors(self._root / name):
             try:
-                self._rename(self._folder / name, self._folder / target)
+                self._rename(self._root / name, self._root / target)
             except FileNotFoundError:
                 return False
         return True
 
     def delete(self, name: str) -> None:
-        path = self._folder / name
+        path = self._root / name
         with our_errors(path), contextlib.suppress(FileNotFoundError):
             self._unlink(path)
-            self._sync_folder(path.parent)
+            self._fsync_directory(path.parent)
 
     def _unlink(self, path: Path) -> None:
         try:
@@ -134,63 +135,63 @@ class FolderObjects:
             pass_over(path, error, deleting=True)
 
     def list(self, prefix: str) -> Iterator[list[Listed]]:
-        top = self._folder / prefix
+        top = self._root / prefix
         with our_errors(top):
-            for folder in (top, *top.glob("*/")):
+            for directory in (top, *top.glob("*/")):
                 found = []
-                for path in self._paths_in(folder):
-                    if facts := self._facts(path):
-                        name = path.relative_to(self._folder).as_posix()
-                        found.append(Listed(name, facts.st_size, facts.st_mtime))
+                for path in self._paths_in(directory):
+                    if info := self._stat(path):
+                        name = path.relative_to(self._root).as_posix()
+                        found.append(Listed(name, info.st_size, info.st_mtime))
                 yield found
 
-    def _facts(self, path: Path) -> os.stat_result | None:
-        """None: there is no such file, or it is damaged."""
+    def _stat(self, path: Path) -> os.stat_result | None:
+        """Stat a regular file. Returns None if it is missing or damaged."""
         try:
-            facts = path.stat()
-            return facts if stat.S_ISREG(facts.st_mode) else None
+            info = path.stat()
+            return info if stat.S_ISREG(info.st_mode) else None
         except FileNotFoundError:
             return None
         except OSError as error:
-            self._pass_over(path, error)
+            self._skip_damaged(path, error)
             return None
 
-    def _paths_in(self, folder: Path) -> Sequence[Path]:
-        """Empty: there is no such folder, or it is damaged."""
+    def _paths_in(self, directory: Path) -> Sequence[Path]:
+        """List a directory. Returns an empty list if it is missing or damaged."""
         try:
-            return list(folder.iterdir())
+            return list(directory.iterdir())
         except (FileNotFoundError, NotADirectoryError):
             return []
         except OSError as error:
-            self._pass_over(folder, error)
+            self._skip_damaged(directory, error)
             return []
 
-    def _pass_over(self, path: Path, error: OSError) -> None:
+    def _skip_damaged(self, path: Path, error: OSError) -> None:
         self._disk.pass_over(str(path), error, temporary=str(self._tmp))
 
     def _rename(self, source: Path, target: Path) -> None:
-        for folder in reversed(target.relative_to(self._folder).parents[:-1]):
-            self._disk.ensure_folder(str(self._folder / folder), sync=False)
+        for directory in reversed(target.relative_to(self._root).parents[:-1]):
+            self._disk.ensure_folder(str(self._root / directory), sync=False)
         self._disk.rename(str(source), str(target))
-        self._sync_names(target)
+        self._fsync_parents(target)
 
-    def _sync_names(self, path: Path) -> None:
-        """Make the name of a file durable, with those of its folders."""
-        while path != self._folder:
+    def _fsync_parents(self, path: Path) -> None:
+        """Fsync all directories from a file's parent up to the root directory, so that its path is durable."""
+        while path != self._root:
             path = path.parent
-            self._sync_folder(path)
+            self._fsync_directory(path)
 
-    def _sync_folder(self, folder: Path) -> None:
+    def _fsync_directory(self, directory: Path) -> None:
         if self._synced:
             try:
-                self._disk.sync_folder(str(folder))
+                self._disk.sync_folder(str(directory))
             except OSError as error:
-                if error.errno not in _NO_SYNC:
+                if error.errno not in _FSYNC_UNSUPPORTED:
                     raise
 
 
 def _read(file: BinaryIO, length: int = -1) -> bytes:
-    """ValueError: a part cannot be read, as with a bad sector."""
+    """Read from a file. Raises ValueError if part of it is unreadable, for example because of a bad sector."""
     try:
         return file.read(length)
     except OSError as error:

@@ -1,7 +1,8 @@
-"""A local list of the chunks in object storage, in SQLite, so that most questions need no request.
+"""A local SQLite index of the chunks in object storage, so that most lookups need no request.
 
-An entry is *sure* when the service confirmed the chunk. Before a chunk is put or deleted, its entry becomes unsure, on
-disk. After a crash or a lost answer, the service is therefore asked about exactly these.
+An entry is *confirmed* (column `sure`) once the service has acknowledged the chunk. Before a chunk is written or
+deleted, its entry is durably marked as unconfirmed. After a crash or a lost response, only the unconfirmed entries need
+to be checked with the service.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from dfs_core.store.shared_db import SharedFile
 _MARKER = int.from_bytes(b"dfsO", "big")
 _SCHEMA = (
     "CREATE TABLE chunk (address BLOB PRIMARY KEY, size INTEGER NOT NULL, sure INTEGER NOT NULL) STRICT, WITHOUT ROWID",
-    "CREATE TABLE listed (place TEXT NOT NULL) STRICT",  # one row once all chunks of that place are in the list
+    "CREATE TABLE listed (place TEXT NOT NULL) STRICT",  # gets one row once the index is complete for that location
 )
 _FOUND = "CREATE TEMP TABLE found (address BLOB PRIMARY KEY, size INTEGER NOT NULL) WITHOUT ROWID"
 
@@ -29,7 +30,7 @@ class Entry(NamedTuple):
 
 
 class Totals(NamedTuple):
-    """`unsure_bytes`: of chunks that may be there or not."""
+    """The totals of the index. `unconfirmed_bytes` is the size of the chunks that may or may not exist."""
 
     chunks: int
     stored_bytes: int
@@ -37,17 +38,20 @@ class Totals(NamedTuple):
 
 
 class ObjectIndex(SharedFile):
-    """All methods block and may be called from any thread. Changes are on disk when the call returns."""
+    """The local index of the chunks in object storage.
+
+    All methods do blocking I/O and may be called from any thread. Changes are durable when the call returns.
+    """
 
     def __init__(self, path: Path, *, synced: bool) -> None:
-        """Open or create the file. StoreError: it cannot be used."""
+        """Open or create the file. Raises StoreError if it is unusable."""
         try:
             super().__init__(path, marker=_MARKER, schema_version=1, schema=_SCHEMA, synced=synced)
-        except (StoreFull, FileDamaged):  # the node makes a damaged list again
+        except (StoreFull, FileDamaged):  # the node rebuilds a damaged index by itself
             raise
         except StoreError as error:
             raise StoreError(
-                f"{error}. It may also be removed while the node is stopped: the next start lists the chunks again"
+                f"{error}. You can also delete this index while the node is stopped: the next start rebuilds it"
             ) from error
         with self.reading():
             self._totals = self._count()
@@ -58,22 +62,22 @@ class ObjectIndex(SharedFile):
         ).fetchone()
         return Totals(*row)
 
-    # -- the whole
+    # -- the whole index
 
     @property
     def totals(self) -> Totals:
-        """Of all entries."""
+        """The number and size of all indexed chunks."""
         return self._totals
 
-    def covers(self, place: str) -> bool:
-        """Whether it has all chunks of this place."""
+    def covers(self, location: str) -> bool:
+        """Return whether the index was built from a complete listing of `location`."""
         with self.reading():
-            return self._connection.execute("SELECT 1 FROM listed WHERE place = ?", (place,)).fetchone() is not None
+            return self._connection.execute("SELECT 1 FROM listed WHERE place = ?", (location,)).fetchone() is not None
 
     # -- entries
 
     def find(self, address: Address) -> Entry | None:
-        """None: the service has no such chunk."""
+        """Return the entry for a chunk, or None if the chunk is not in object storage."""
         with self.reading():
             return self._find(address)
 
@@ -82,7 +86,7 @@ class ObjectIndex(SharedFile):
         return Entry(address, row[0], bool(row[1])) if row else None
 
     def page(self, after: Address | None, limit: int) -> list[Entry]:
-        """Up to `limit` entries after `after`, in address order."""
+        """Return up to `limit` entries following `after`, in address order."""
         with self.reading():
             rows = self._connection.execute(
                 "SELECT address, size, sure FROM chunk WHERE address > ? ORDER BY address LIMIT ?",
@@ -91,7 +95,7 @@ class ObjectIndex(SharedFile):
         return [Entry(Address(digest), size, bool(sure)) for digest, size, sure in rows]
 
     def note(self, entry: Entry, *, capacity_bytes: int | None = None) -> bool:
-        """Add or change an entry. False: nothing was changed, since this chunk would exceed `capacity_bytes`."""
+        """Add or update an entry. Return False, and change nothing, if the total would exceed `capacity_bytes`."""
         with self.reading():
             before = self._find(entry.address)
             totals = _plus(_plus(self._totals, before, -1), entry, 1)
@@ -102,32 +106,32 @@ class ObjectIndex(SharedFile):
         return True
 
     def remove(self, address: Address) -> None:
-        """The service has no such chunk any more."""
+        """Remove the entry of a chunk that is no longer in object storage."""
         with self.reading():
             before = self._find(address)
             self._connection.execute("DELETE FROM chunk WHERE address = ?", (address.digest,))
             self._totals = _plus(self._totals, before, -1)
 
-    # -- comparing with the service
+    # -- reconciling with a listing of the service
 
     def begin_listing(self) -> None:
-        """Forget what `found` was told."""
+        """Start a new listing, discarding the chunks passed to `add_listed` so far."""
         with self.reading():
             self._connection.execute("DROP TABLE IF EXISTS temp.found")
             self._connection.execute(_FOUND)
 
     def found(self, chunks: Iterable[tuple[Address, int]]) -> None:
-        """The service has these chunks, with their sizes."""
+        """Add (address, size) pairs from the service's listing to a temporary table, for `end_listing`."""
         with self.writing():
             self._connection.executemany(
                 "INSERT OR REPLACE INTO found VALUES (?, ?)", [(address.digest, size) for address, size in chunks]
             )
 
-    def end_listing(self, place: str, changed: Callable[[], Collection[Address]]) -> list[Address]:
-        """Take over what was found at `place`. Those that were not found become unsure and are returned.
+    def end_listing(self, location: str, changed: Callable[[], Collection[Address]]) -> list[Address]:
+        """Update the index from the listing of `location`. Return the indexed chunks that the listing lacks.
 
-        `changed()`: the chunks whose change began since `begin_listing`; their entries stay. It is called when no
-        other entry can change.
+        Those chunks are marked as unconfirmed. `changed` returns the chunks whose write or deletion began since
+        `begin_listing`; their entries are left alone. It is called while no other entry can change.
         """
         with self.writing():
             run = self._connection.execute
@@ -140,7 +144,7 @@ class ObjectIndex(SharedFile):
             run("DROP TABLE changed")
             run("DROP TABLE found")
             run("DELETE FROM listed")
-            run("INSERT INTO listed VALUES (?)", (place,))
+            run("INSERT INTO listed VALUES (?)", (location,))
             self._totals = self._count()
         return [Address(row[0]) for row in rows]
 

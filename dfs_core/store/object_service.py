@@ -1,4 +1,4 @@
-"""The objects of `objects` in a service that speaks S3, or in Azure."""
+"""The object storage client for S3-compatible services and Azure, built on the obstore library."""
 
 from __future__ import annotations
 
@@ -22,60 +22,65 @@ _NO_CONDITIONS = re.compile(r"now: (400|405|501) ")  # Backblaze B2 has no condi
 
 
 class Conflict(StoreError):
-    """The service answered with 409 or 412. The library takes both for an object that exists (`client/retry.rs` of
-    object_store), but Azure also refuses with 409 what a policy protects, or a container that is being deleted.
+    """The service responded with HTTP 409 or 412.
+
+    obstore reports both as "already exists" (`client/retry.rs` in object_store), but Azure also returns 409 for an
+    object that a policy protects, and for a container that is being deleted.
     """
 
 
 class ServiceObjects:
-    """As `Objects`. An object is whole and durable once the service has answered."""
+    """The `ObjectClient` for S3 and Azure. An object is complete and durable once the service has responded."""
 
-    def __init__(self, place: ObjectPlace) -> None:
-        """ConfigError: there are no credentials."""
-        self._place = place
-        self._store, self._uploads = place.connect(silent_s=REQUEST_S), place.connect()
+    def __init__(self, url: ObjectPlace) -> None:
+        """Create the client without sending a request. Raises ConfigError if credentials are missing."""
+        self._url = url
+        self._store, self._uploads = url.connect(silent_s=REQUEST_S), url.connect()
 
     def begin(self) -> None:
-        """Nothing to do."""
+        """Do nothing: a service has no temporary files to clean up."""
 
-    def _ask(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """FileNotFoundError: there is no such object, or no such bucket."""
+    def _request(self, call: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Call obstore, and convert its errors to a StoreError with advice.
+
+        Raises FileNotFoundError if the object or the bucket does not exist.
+        """
         try:
             return call(*args, **kwargs)
         except FileNotFoundError:
             raise
         except (BaseError, OSError, NotImplementedError) as error:
-            advice = _advice(error, HINTS[self._place.service])
+            advice = _advice(error, HINTS[self._url.service])
             kind = Conflict if isinstance(error, AlreadyExistsError) else StoreError
-            raise kind(f"{self._place.text} cannot be used now: {_gist(error)}; {advice}") from None
+            raise kind(f"{self._url.text} cannot be used now: {_summary(error)}; {advice}") from None
 
     def get(self, name: str, limit_bytes: int) -> bytes | None:
         def read() -> bytes:
-            answer = obstore.get(self._store, name)
-            if answer.meta["size"] > limit_bytes:
-                raise ValueError(f"{name} has {answer.meta['size']} bytes")
-            return bytes(answer.bytes())
+            response = obstore.get(self._store, name)
+            if response.meta["size"] > limit_bytes:
+                raise ValueError(f"{name} has {response.meta['size']} bytes")
+            return bytes(response.bytes())
 
         try:
-            return self._ask(read)
+            return self._request(read)
         except FileNotFoundError:
             return None
 
     def get_range(self, name: str, start: int, length: int) -> bytes | None:
         try:
-            return bytes(self._ask(obstore.get_range, self._store, name, start=start, length=length))
+            return bytes(self._request(obstore.get_range, self._store, name, start=start, length=length))
         except FileNotFoundError:
             return None
 
     def size_of(self, name: str) -> int | None:
         try:
-            size_bytes: int = self._ask(obstore.head, self._store, name)["size"]
+            size_bytes: int = self._request(obstore.head, self._store, name)["size"]
         except FileNotFoundError:
             return None
         return size_bytes
 
     def sync(self, name: str) -> None:
-        """Nothing to do."""
+        """Do nothing: the service makes every object durable before it responds."""
 
     def put(self, name: str, data: Buffer) -> None:
         self._put(name, data, "overwrite")
@@ -94,49 +99,49 @@ class ServiceObjects:
         return True
 
     def _put(self, name: str, data: Buffer, mode: Literal["create", "overwrite"]) -> None:
-        whole = memoryview(data).cast("B")  # the library takes bytes only
+        whole = memoryview(data).cast("B")  # obstore accepts only byte buffers
         try:
-            self._ask(obstore.put, self._uploads, name, whole, mode=mode, use_multipart=False)
+            self._request(obstore.put, self._uploads, name, whole, mode=mode, use_multipart=False)
         except FileNotFoundError:
-            raise StoreError(f"{self._place.text} does not exist: create the bucket") from None
+            raise StoreError(f"{self._url.text} does not exist: create the bucket") from None
 
     def set_aside(self, name: str, target: str) -> bool:
         try:
-            self._ask(obstore.copy, self._store, name, target)
+            self._request(obstore.copy, self._store, name, target)
         except FileNotFoundError:
             return False
         return True
 
     def delete(self, name: str) -> None:
         with contextlib.suppress(FileNotFoundError):
-            self._ask(obstore.delete, self._store, name)
+            self._request(obstore.delete, self._store, name)
 
     def list(self, prefix: str) -> Iterator[list[Listed]]:
         pages = iter(obstore.list(self._store, prefix, chunk_size=LISTED_AT_ONCE))
         try:
-            while page := self._ask(next, pages, None):
+            while page := self._request(next, pages, None):
                 yield [Listed(found["path"], found["size"], found["last_modified"].timestamp()) for found in page]
         except FileNotFoundError:
-            raise StoreError(f"{self._place.text} does not exist") from None
+            raise StoreError(f"{self._url.text} does not exist") from None
 
 
 def _advice(error: Exception, credentials: str) -> str:
-    """What to do about it. The library's text ends with its own view of the error, which names the kind."""
+    """Return advice for an obstore error. Its kind is taken from the debug output at the end of the error's text."""
     text = str(error)
     if isinstance(error, (PermissionDeniedError, UnauthenticatedError)):
-        return f"check the credentials and what they allow: {credentials}"
+        return f"check the credentials and their permissions: {credentials}"
     if "kind: Timeout" in text:
-        return f"no answer in time ({REQUEST_S} s, or {UPLOAD_S} s for an upload): the line or the service is slow"
+        return f"no response in time ({REQUEST_S} s, or {UPLOAD_S} s for an upload): the network or the service is slow"
     if "BareRedirect" in text:
-        return "check the region and the endpoint in the address"
+        return "check the region and the endpoint in the URL"
     if "kind: Connect" in text:
-        return "check the endpoint in the address and the network"
-    return "check the service; it is tried again"
+        return "check the network and the endpoint in the URL"
+    return "check the service; the request will be retried"
 
 
-def _gist(error: Exception) -> str:
-    """What went wrong, from the library's text: without addresses, whose queries can have a signature in them."""
+def _summary(error: Exception) -> str:
+    """Return a short summary of an obstore error, without URL query strings, which may contain a signature."""
     text = str(error)
     reason = text.split("\n", 1)[0].split(" - ")[-1].removeprefix("Server returned non-2xx status code: ")
-    code = re.search(r"<Code>(\w+)</Code>", text)  # S3 says more in its document
+    code = re.search(r"<Code>(\w+)</Code>", text)  # S3 gives a more specific code in its XML body
     return re.sub(r"\?\S*", "", reason.split(": <")[0]).strip() + (f" ({code[1]})" if code else "")

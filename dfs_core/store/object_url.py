@@ -1,12 +1,13 @@
-"""The address of a place in object storage, and the credentials for it.
+"""Parse the URL of a location in object storage, and find the credentials for it.
 
     s3://BUCKET/PREFIX?endpoint=URL    az://CONTAINER/PREFIX?account=NAME    file:///FOLDER
 
-An address is written to the node's settings and shown in messages, so it never contains a secret: what could be one is
-refused. Credentials come from the environment or the usual file of AWS.
+The URL is written to the node's settings and shown in messages, so it must never contain a secret: anything that could
+be one is rejected. Credentials come from the environment or from the standard AWS credentials file.
 
-Without credentials, the library would ask the cloud's metadata address for those of the machine. For S3, this is done
-on request only (`credentials=instance`): elsewhere, anybody on the network could answer. For Azure, a key is required.
+Without credentials, obstore would request the machine's credentials from the cloud's instance metadata service. For S3
+this is opt-in (`credentials=instance`), because outside a cloud any host on the network could respond. For Azure, a key
+is required.
 """
 
 from __future__ import annotations
@@ -36,13 +37,14 @@ HINTS = {
 }
 
 LIBRARY_MIN = (0, 11)  # of obstore
-AT_ONCE = 16  # requests; each has a thread of its own, so that a slow service does not hold up the node's other work
+# Concurrent requests; each has its own thread, so that a slow service does not delay the node's other work
+AT_ONCE = 16
 CONNECT_S = 5
-REQUEST_S = 30  # without a byte of the answer
-UPLOAD_S = 120  # for one chunk of at most 8 MiB; the service answers at its end
-SLOW_S = 15  # an upload that takes longer lets fewer others run beside it
+REQUEST_S = 30  # without receiving a byte of the response
+UPLOAD_S = 120  # for one chunk of at most 8 MiB; the service responds only at the end
+SLOW_S = 15  # an upload that takes longer reduces the number of concurrent uploads
 RETRIES = 4
-RETRY_S = 10  # no further try after that, so that other nodes get the chunk soon
+RETRY_S = 10  # no retries after this time, so that the chunk soon goes to another node
 
 
 class Listed(NamedTuple):
@@ -50,12 +52,15 @@ class Listed(NamedTuple):
 
     name: str
     size_bytes: int
-    stored_s: float  # by the clock of the service
+    stored_s: float  # mtime, by the service's clock
 
 
 @dataclass(frozen=True, slots=True)
 class ObjectPlace:
-    """An address, checked. `text` is the address as it was given. `folder`: None for a service."""
+    """A parsed and validated URL of a location in object storage.
+
+    `text` is the URL as it was given. `directory` is set only for file:// URLs.
+    """
 
     text: str
     service: str = ""
@@ -66,37 +71,40 @@ class ObjectPlace:
 
     @classmethod
     def parse(cls, text: str) -> ObjectPlace:
-        """InvalidInput: it is not an address of this kind. The message does not repeat what may be a secret."""
+        """Parse an s3://, az:// or file:// URL.
+
+        Raises InvalidInput if it is invalid. The message never quotes anything that could be a secret.
+        """
         try:
             parts = urlsplit(text)
             bucket = parts.hostname or ""
             options = dict(parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query)))
         except ValueError:
-            raise InvalidInput(f"the address of chunks is {FORMS}; this is none of them") from None
+            raise InvalidInput(f"the object storage URL must be {FORMS}") from None
         if parts.scheme not in (*OPTIONS, "file"):
-            raise InvalidInput(f"the address of chunks is {FORMS}; this is none of them")
+            raise InvalidInput(f"the object storage URL must be {FORMS}")
         if parts.username is not None or parts.password is not None or parts.fragment:
             hint = f"; {HINTS[parts.scheme]}" if parts.scheme in HINTS else ""
-            raise InvalidInput(f"an address of chunks has no credentials in it and no '#'{hint}")
+            raise InvalidInput(f"the object storage URL must not contain credentials or '#'{hint}")
         names = [name for name in unquote(parts.path).split("/") if name]
         if any(name in (".", "..") for name in names):
-            raise InvalidInput("an address of chunks has no '.' or '..' in it")
+            raise InvalidInput("the path of the object storage URL must not contain '.' or '..'")
         if parts.scheme == "file":
             if parts.netloc or options or not names:
-                raise InvalidInput("a folder is given as file:///FOLDER, with three slashes and no options")
+                raise InvalidInput("write a directory as file:///FOLDER, with three slashes and no options")
             return cls(text, folder=Path("/", *names))
         if not bucket:
-            raise InvalidInput(f"the address of chunks names no bucket or container; its form is {FORMS}")
+            raise InvalidInput(f"the object storage URL names no bucket or container; use {FORMS}")
         _check_options(parts.scheme, options)
         return cls(text, parts.scheme, bucket, "/".join(names), options=options)
 
     @property
     def where(self) -> str:
-        """The place without its options: the same place has the same text."""
+        """The URL without its options, in a canonical form that can be compared."""
         return f"file://{self.folder}" if self.folder else f"{self.service}://{self.bucket}/{self.prefix}"
 
     def check_library(self) -> None:
-        """ConfigError: the package that speaks to the service is not installed, or too old."""
+        """Raise ConfigError if this URL needs the obstore package and it is missing or too old."""
         if self.folder is not None:
             return
         try:
@@ -111,9 +119,10 @@ class ObjectPlace:
             )
 
     def connect(self, *, silent_s: float | None = None) -> ObjectStore:
-        """The library's store for a service. Sends nothing yet. ConfigError: there are no credentials.
+        """Create the obstore client for this URL, without sending a request.
 
-        `silent_s`: how long the service may send nothing. Sending a request counts, too, so an upload needs None.
+        `silent_s` is the read timeout. It includes the time spent sending the request, so pass None for uploads. Raises
+        ConfigError if the credentials are missing or malformed.
         """
         from obstore.exceptions import BaseError
         from obstore.store import AzureStore, S3Store
@@ -142,20 +151,20 @@ class ObjectPlace:
                 },
                 **options,
             )
-        except (BaseError, OSError, ValueError):  # its text may repeat a credential
+        except (BaseError, OSError, ValueError):  # the error's text may contain a credential
             raise ConfigError(f"{self.text}: the credentials or options are malformed; {HINTS[self.service]}") from None
 
 
-def service_options(place: ObjectPlace, environment: Mapping[str, str]) -> dict[str, Any]:
-    """The library's options for this place. ConfigError: there are no credentials."""
-    if place.service == "az":
-        return _azure_options(place, environment)
-    options: dict[str, Any] = {"disable_bulk_delete": True}  # not every service has it
-    endpoint, mode = place.options.get("endpoint"), place.options.get("credentials", "given")
-    if endpoint:  # the second name would win if the environment had it
+def service_options(url: ObjectPlace, environment: Mapping[str, str]) -> dict[str, Any]:
+    """Return the obstore options for `url`, including credentials. Raises ConfigError if there are none."""
+    if url.service == "az":
+        return _azure_options(url, environment)
+    options: dict[str, Any] = {"disable_bulk_delete": True}  # not every service supports it
+    endpoint, mode = url.options.get("endpoint"), url.options.get("credentials", "given")
+    if endpoint:  # set both names, since the second would win if it were set in the environment
         options |= {"endpoint": endpoint, "aws_endpoint_url_s3": endpoint}
-    if "region" in place.options:
-        options["region"] = place.options["region"]
+    if "region" in url.options:
+        options["region"] = url.options["region"]
     if mode == "instance":
         return options
     if mode == "none":
@@ -163,26 +172,29 @@ def service_options(place: ObjectPlace, environment: Mapping[str, str]) -> dict[
     found = _credentials(environment)
     if not found:
         raise ConfigError(
-            f"no credentials for {place.text}: {HINTS['s3']}. Add credentials=instance to the address to use those of"
-            " the cloud machine, or credentials=none for a service that needs none"
+            f"no credentials for {url.text}: {HINTS['s3']}. Add credentials=instance to the URL to use the cloud"
+            " machine's credentials, or credentials=none for a service that needs none"
         )
     return {**options, **found, "skip_signature": False}
 
 
-def _azure_options(place: ObjectPlace, environment: Mapping[str, str]) -> dict[str, Any]:
-    """The type of the credentials is always given, so that the library never asks the machine's metadata address."""
-    options = {"account_name": place.options["account"]}
-    if "endpoint" in place.options:
-        options["endpoint"] = place.options["endpoint"]
+def _azure_options(url: ObjectPlace, environment: Mapping[str, str]) -> dict[str, Any]:
+    """Return the obstore options for Azure.
+
+    The credential type is always set, so that obstore never contacts the instance metadata service.
+    """
+    options = {"account_name": url.options["account"]}
+    if "endpoint" in url.options:
+        options["endpoint"] = url.options["endpoint"]
     if key := environment.get("AZURE_STORAGE_ACCOUNT_KEY"):
         return {**options, "account_key": key, "credential_type": "access_key"}
     if token := environment.get("AZURE_STORAGE_SAS_TOKEN"):
         return {**options, "sas_key": token, "credential_type": "sas_token"}
-    raise ConfigError(f"no credentials for {place.text}: {HINTS['az']}")
+    raise ConfigError(f"no credentials for {url.text}: {HINTS['az']}")
 
 
 def _credentials(environment: Mapping[str, str]) -> dict[str, str]:
-    """Empty: there are none."""
+    """Return the AWS credentials from the environment or the credentials file, or {} if there are none."""
     names = ("access_key_id", "secret_access_key", "session_token")
     found = {name: environment.get(f"AWS_{name.upper()}", "") for name in names}
     if not (found["access_key_id"] and found["secret_access_key"]):
@@ -192,8 +204,8 @@ def _credentials(environment: Mapping[str, str]) -> dict[str, str]:
         file = configparser.RawConfigParser()
         try:
             file.read(path, encoding="utf-8")
-        except (configparser.Error, UnicodeDecodeError):  # the error repeats the line
-            raise ConfigError(f"{path} is not a file of AWS credentials") from None
+        except (configparser.Error, UnicodeDecodeError):  # the error would quote the line, which may hold a secret
+            raise ConfigError(f"{path} is not a valid AWS credentials file") from None
         found = {name: file.get(profile, f"aws_{name}", fallback="") for name in names}
         if not (found["access_key_id"] and found["secret_access_key"]):
             return {}
@@ -201,14 +213,18 @@ def _credentials(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def _check_options(service: str, options: Mapping[str, str]) -> None:
-    if set(options) - set(OPTIONS[service]):  # not repeated: it may be a secret
-        raise InvalidInput(f"the options of {service}:// are {', '.join(OPTIONS[service])}; {HINTS[service]}")
+    if set(options) - set(OPTIONS[service]):  # the unknown option is not quoted: it may be a secret
+        raise InvalidInput(
+            f"unknown option: the options of {service}:// are {', '.join(OPTIONS[service])}; {HINTS[service]}"
+        )
     if service == "az" and not options.get("account"):
-        raise InvalidInput("an address in Azure names its storage account: az://CONTAINER/PREFIX?account=NAME")
+        raise InvalidInput("an Azure URL must name its storage account: az://CONTAINER/PREFIX?account=NAME")
     if options.get("credentials", CREDENTIALS[0]) not in CREDENTIALS:
-        raise InvalidInput(f"the option credentials is one of {', '.join(CREDENTIALS)}; {HINTS[service]}")
+        raise InvalidInput(f"the option 'credentials' must be one of {', '.join(CREDENTIALS)}; {HINTS[service]}")
     if "endpoint" in options:
         endpoint = urlsplit(options["endpoint"])
         odd = endpoint.username is not None or endpoint.password is not None or endpoint.query or endpoint.fragment
         if endpoint.scheme not in ("http", "https") or not endpoint.hostname or odd:
-            raise InvalidInput("the option endpoint is https://HOST[:PORT] or http://HOST[:PORT], without credentials")
+            raise InvalidInput(
+                "the option 'endpoint' must be https://HOST[:PORT] or http://HOST[:PORT], without credentials"
+            )

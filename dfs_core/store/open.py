@@ -1,4 +1,4 @@
-"""Opens a chunk store by URL or path. This is the only module that names the backends."""
+"""Open a chunk store by URL or path. This is the only module that refers to the backends by name."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ from dfs_core.store.object_url import ObjectPlace
 async def open_store(
     place: str | Path, *, capacity_bytes: int | None = None, durability: Durability = "durable"
 ) -> ChunkStore:
-    """The chunk store at `place`: a folder (a path or `file:///path`), or `memory:`.
+    """Open the chunk store at `place`: a directory (a path or `file:///path`), or `memory:`.
 
-    `capacity_bytes`: None for the whole disk except the reserve. `durability`: whether `put` and `delete` wait for the
-    disk; with "relaxed", a power cut may undo changes of the last half minute. The folder must exist and be locked by
-    this process (see `DataFolder`). ConfigError: the URL is not supported. StoreError: the folder cannot be used.
+    If `capacity_bytes` is None, the whole disk except the reserve may be used. `durability` controls whether `put` and
+    `delete` wait for fsync; with "relaxed", a power cut may undo the changes of the last half minute. The directory
+    must exist and be locked by this process (see `DataDir`).
+
+    Raises ConfigError if the URL is not supported, and StoreError if the directory is unusable.
     """
     if place == "memory:":
         return MemoryChunkStore(capacity_bytes=capacity_bytes)
-    return await FileChunkStore.open(_folder(place), capacity_bytes=capacity_bytes, durability=durability)
+    return await FileChunkStore.open(_directory(place), capacity_bytes=capacity_bytes, durability=durability)
 
 
 async def open_objects(
@@ -36,47 +38,49 @@ async def open_objects(
     durability: Durability = "durable",
     cluster: str = "",
 ) -> ChunkStore:
-    """The chunk store of `node` in object storage (`ObjectPlace`). `index`: its local file.
+    """Open the chunk store of `node` in object storage.
 
-    ConfigError: there are no credentials. StoreError: it belongs to another node or to none, or cannot be reached.
+    `address` is a URL that `ObjectUrl` accepts, and `index` is the path of the local index file. Raises ConfigError if
+    credentials are missing, and StoreError if `node` does not own the location or the service is unreachable.
     """
-    place = ObjectPlace.parse(address)
-    place.check_library()
+    url = ObjectPlace.parse(address)
+    url.check_library()
     from dfs_core.store.object_backend import ObjectChunkStore  # needs a library that few nodes have
 
     return await ObjectChunkStore.open(
-        place, index=index, node=node, capacity_bytes=capacity_bytes, durability=durability, cluster=cluster
+        url, index=index, node=node, capacity_bytes=capacity_bytes, durability=durability, cluster=cluster
     )
 
 
 @contextmanager
 def claimed_objects(address: str, node: str) -> Iterator[None]:
-    """Make a place in object storage that of `node`, unless the block fails. No address: do nothing.
+    """Claim the object storage at URL `address` for `node`, and undo a new claim if the `with` block raises.
 
-    StoreError: it belongs to another node, or cannot be reached. ConfigError: there are no credentials.
+    Does nothing if `address` is empty. Raises StoreError if another node owns the location or the service is
+    unreachable, and ConfigError if credentials are missing.
     """
     if not address:
         yield
         return
-    place = ObjectPlace.parse(address)
-    place.check_library()
+    url = ObjectPlace.parse(address)
+    url.check_library()
     from dfs_core.store.object_backend import claim, give_up
 
-    made = claim(place, node)
+    created = claim(url, node)
     try:
         yield
     except BaseException:
-        if made:
-            with suppress(DfsError):  # the first error is the one to tell
-                give_up(place, node)
+        if created:
+            with suppress(DfsError):  # report the first error
+                give_up(url, node)
         raise
 
 
-def _folder(place: str | Path) -> Path:
+def _directory(place: str | Path) -> Path:
     if isinstance(place, Path):
         return place
     if place.startswith("file:///"):
         return Path(place.removeprefix("file://"))
     if "://" in place:
-        raise ConfigError(f"no store knows {place!r}: give a folder, file:///FOLDER or memory:")
+        raise ConfigError(f"unsupported chunk store {place!r}: use a directory, file:///FOLDER or memory:")
     return Path(place)

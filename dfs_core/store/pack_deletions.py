@@ -1,9 +1,9 @@
-"""Which chunks in packs are deleted: `packs/deleted`, one slot for each, so that many deletions need one sync.
+"""The tombstones of packed chunks: `packs/deleted` has one slot per deleted chunk, so one fsync covers many.
 
     slot = pack id 8 | offset of the chunk u32 | 0 u32 | check u32
 
-The file has room for further slots, so deleting works on a full disk. It is written anew when it is full, without the
-slots of packs that are gone. A damaged slot lets its chunk appear again, which the cluster then deletes again.
+The file has preallocated slots, so deleting works on a full disk. When they are used up, it is rewritten without the
+slots of packs that no longer exist. If a slot is damaged, its chunk reappears, and the cluster deletes it again.
 """
 
 from __future__ import annotations
@@ -26,17 +26,20 @@ Place = tuple[bytes, int]  # a pack's id, and the offset of the chunk
 _SLOT = struct.Struct(">8sII")
 _CHECK = struct.Struct(">I")
 _SLOT_BYTES = _SLOT.size + _CHECK.size
-ROOM_SLOTS = 3 * CONDEMN_CHUNKS_MAX  # of a new file, at least
+ROOM_SLOTS = 3 * CONDEMN_CHUNKS_MAX  # the minimum number of slots in a new file
 
 
 class PackDeletions:
-    """All methods block and raise OSError. One thread at a time may use it."""
+    """The file `packs/deleted`, which records the deleted chunks of all packs.
 
-    def __init__(self, folder: str, temporary: str, disk: Disk, *, durable: bool) -> None:
-        """`folder` has the packs; `temporary` is the folder of unfinished files."""
-        self._folder, self._path, self._temporary = (
-            folder,
-            f"{folder}/{DELETIONS_NAME}",
+    All methods do blocking I/O and may raise OSError. Not thread-safe.
+    """
+
+    def __init__(self, directory: str, temporary: str, disk: Disk, *, durable: bool) -> None:
+        """`directory` contains the packs. `temporary` is the directory for temporary files."""
+        self._directory, self._path, self._temporary = (
+            directory,
+            f"{directory}/{DELETIONS_NAME}",
             f"{temporary}/{DELETIONS_NAME}",
         )
         self._disk, self._durable = disk, durable
@@ -45,7 +48,7 @@ class PackDeletions:
         self._end = self._size = 0
 
     def open(self, packs: Collection[bytes], *, only_reads: bool = False) -> None:
-        """Read the file, if there is one. Slots that are damaged, unreadable or of none of these packs are ignored."""
+        """Load the file, if it exists. Slots that are damaged, unreadable or not for one of `packs` are ignored."""
         try:
             file = open_file(self._path)
         except FileNotFoundError:
@@ -56,7 +59,7 @@ class PackDeletions:
         try:
             size = os.fstat(file).st_size
             if size > ROOM_SLOTS * _SLOT_BYTES and size > 2 * (end := data_end(file, 0)):
-                size = end  # it was wrong
+                size = end  # the file's size was corrupt
                 if not only_reads:
                     self._disk.truncate(self._path, size)
             data = read_readable(file, size, 0)
@@ -73,29 +76,28 @@ class PackDeletions:
         self._end = -(-used // _SLOT_BYTES) * _SLOT_BYTES
         self._size = len(data)
         if not only_reads:
-            if gone:  # the process may have ended before this
-                self._disk.sync_folder(self._folder)
+            if gone:  # the process may have died before it fsynced the removal of those packs
+                self._disk.sync_folder(self._directory)
             self._file = self._disk.reopen(self._path)
 
     def close(self) -> None:
-        """Close the file."""
         if self._file >= 0:
             os.close(self._file)
             self._file = -1
 
     def of(self, pack: bytes) -> set[int]:
-        """The offsets of the deleted chunks of a pack."""
+        """Return the offsets of the deleted chunks in a pack."""
         return {at for _, at, _, _ in struct.iter_unpack(">8sIII", self._slots.get(pack, b""))}
 
     def prepare(self, count: int) -> None:
-        """Make room for `count` slots. After an error nothing has changed."""
+        """Make sure that the file has `count` free slots. On error, nothing is changed."""
         if self._file < 0 or self._end + count * _SLOT_BYTES > self._size:
-            self._write_anew(count)
+            self._rewrite(count)
 
-    def add(self, places: Iterable[Place]) -> None:
-        """Delete these chunks durably, after `prepare`. After an error, each may be deleted or not."""
+    def add(self, locations: Iterable[Place]) -> None:
+        """Durably record these chunks as deleted. Call `prepare` first. On error, any subset may be recorded."""
         added = bytearray()
-        for pack, at in places:
+        for pack, at in locations:
             slot = _SLOT.pack(pack, at, 0)
             slot += _CHECK.pack(zlib.crc32(slot))
             self._slots.setdefault(pack, bytearray()).extend(slot)
@@ -104,16 +106,16 @@ class PackDeletions:
             self._disk.write_at(self._file, added, self._end)
             if self._durable:
                 self._disk.sync(self._file)
-        except BaseException:  # a sync is never repeated: the next `prepare` writes all slots to a new file
+        except BaseException:  # a failed fsync is never retried: the next `prepare` writes all slots to a new file
             self.close()
             raise
         self._end += len(added)
 
     def forget(self, pack: bytes) -> None:
-        """This pack is durably gone."""
+        """Drop the slots of a pack. Call this only after the pack has been durably deleted."""
         self._slots.pop(pack, None)
 
-    def _write_anew(self, more: int) -> None:
+    def _rewrite(self, more: int) -> None:
         used = b"".join(self._slots.values())
         least = len(used) + more * _SLOT_BYTES
         size = max(ROOM_SLOTS * _SLOT_BYTES, 2 * least)
@@ -131,8 +133,9 @@ class PackDeletions:
             self._disk.rename(self._temporary, path)
         except OSError as error:
             pass_over(path, error)
-            path = self._temporary  # until the next start, which brings the chunks back: the cluster deletes them again
-        self._disk.sync_folder(self._folder)
+            # Use the temporary file until the next start. Then the chunks reappear, and the cluster deletes them again.
+            path = self._temporary
+        self._disk.sync_folder(self._directory)
         self.close()
         self._file = self._disk.reopen(path)
         self._end, self._size = len(used), size

@@ -1,17 +1,18 @@
-"""The encoding of packs: files that hold many small chunks each.
+"""The on-disk format of packs, which are files that each hold many small chunks.
 
-    packs/<16 hex>          records, only ever appended; the name is the pack's id
-    packs/<16 hex>.index    where the chunks of a finished pack are; without it, the pack is read instead
+    packs/<16 hex>          records, append-only; the name is the pack's id
+    packs/<16 hex>.index    the chunk offsets of a finished pack; if it is missing, the pack is scanned instead
 
     record = pack id 8 | size u32 | synced u32 | address 32 | check u32 | the chunk
 
-The id is random and begins each record, so the next record is found behind damaged bytes, and no chunk can imitate a
-record. `synced` is how much of the pack was on disk when the record was written: after a crash, only records from there
-on may be incomplete. `check` is the CRC-32 of the fields before it; the chunk's own check is its address.
+Each record begins with the pack's random id, so a scan can find the next record after damaged bytes, and no chunk can
+imitate a record. `synced` is how much of the pack had been fsynced when the record was written: after a crash, only
+records from that offset on may be incomplete. `check` is the CRC-32 of the preceding fields; the chunk itself is
+verified by its address.
 
     index = "dfsP1" | check 16 | end u32 | for each chunk: address 32, offset u32, size u32
 
-The check is the start of the BLAKE3 digest of the rest. `end` is the size of the pack.
+Here `check` is a prefix of the BLAKE3 digest of the rest, and `end` is the size of the pack.
 """
 
 from __future__ import annotations
@@ -32,16 +33,16 @@ from dfs_core.store.base import Buffer
 ID_BYTES = 8
 _HEAD = struct.Struct(f">{ID_BYTES}sII32s")
 _CHECK = struct.Struct(">I")
-RECORD_BYTES = _HEAD.size + _CHECK.size  # of a record without its chunk
+RECORD_BYTES = _HEAD.size + _CHECK.size  # the size of a record's header
 ENTRY = struct.Struct(">32sII")  # address, offset of the chunk, its size
-BLOCK_BYTES = 4096  # what a bad sector makes unreadable
+BLOCK_BYTES = 4096  # the amount of data that one bad sector makes unreadable
 _INDEX_MARKER = b"dfsP1"
 _INDEX_CHECK_BYTES = 16
 _INDEX_END = struct.Struct(">I")
 
 
 class PackRecord(NamedTuple):
-    """A record. `at` is the offset of the chunk itself."""
+    """The decoded header of a record in a pack. `at` is the offset of the chunk's data, after the header."""
 
     digest: bytes
     at: int
@@ -52,7 +53,7 @@ class PackRecord(NamedTuple):
 def encode_records(
     pack: bytes, start: int, synced: int, chunks: Sequence[tuple[Address, Buffer]]
 ) -> tuple[bytes, bytes]:
-    """The bytes to append at offset `start` of a pack, and the entries of its index."""
+    """Encode chunks as records. Return the bytes to append to the pack at offset `start`, and their index entries."""
     parts: list[Buffer] = []
     entries = bytearray()
     at = start
@@ -66,7 +67,7 @@ def encode_records(
 
 
 def read_records(file: int, pack: bytes, start: int, end: int) -> Iterator[PackRecord]:
-    """The records of an open pack from `start` to `end`. Damaged ones are skipped. Raises OSError."""
+    """Yield the records of an open pack between offsets `start` and `end`, skipping damaged ones. May raise OSError."""
     at = start
     while at + RECORD_BYTES <= end:
         found = _record_at(file, pack, at, end)
@@ -78,7 +79,7 @@ def read_records(file: int, pack: bytes, start: int, end: int) -> Iterator[PackR
 
 
 def read_readable(file: int, size: int, at: int) -> bytes:
-    """Read `size` bytes, or up to the end of the file, with zeros for blocks that cannot be read."""
+    """Read up to `size` bytes at offset `at`, substituting zeros for blocks that cannot be read."""
     data = bytearray()
     by_block = False
     while rest := size - len(data):
@@ -109,7 +110,7 @@ def _record_at(file: int, pack: bytes, at: int, end: int) -> PackRecord | None:
 
 
 def _next_id(file: int, pack: bytes, start: int, end: int) -> int:
-    """The offset of the next place where `pack` occurs; `end` if there is none."""
+    """Return the offset of the next occurrence of the pack id `pack` from `start` on, or `end` if there is none."""
     at = start
     while at < end:
         found = read_readable(file, MIB, at).find(pack)
@@ -120,13 +121,13 @@ def _next_id(file: int, pack: bytes, start: int, end: int) -> int:
 
 
 def encode_index(end: int, entries: Buffer) -> bytes:
-    """The content of an index."""
+    """Return the content of the index file for a pack of size `end`."""
     body = b"".join((_INDEX_END.pack(end), entries))
     return _INDEX_MARKER + blake3(body).digest(_INDEX_CHECK_BYTES) + body
 
 
 def decode_index(data: bytes) -> tuple[int, bytes] | None:
-    """The size of the pack, and the entries. None: it is damaged."""
+    """Decode an index file into the pack's size and the entries. Returns None if it is damaged."""
     check, body = data[len(_INDEX_MARKER) :][:_INDEX_CHECK_BYTES], data[len(_INDEX_MARKER) + _INDEX_CHECK_BYTES :]
     if not data.startswith(_INDEX_MARKER) or blake3(body).digest(_INDEX_CHECK_BYTES) != check:
         return None

@@ -1,7 +1,7 @@
-"""Where the chunks in packs are: 44 bytes of memory for each.
+"""The in-memory index that maps a chunk's address to its location in a pack, using 44 bytes per chunk.
 
-Each of the 4,096 buckets is an array of entries, in no order. With a million chunks, searching the bytes of an array
-takes about two microseconds; a dictionary would take four times the memory.
+Each of the 4,096 partitions is an unsorted byte array of entries. With a million chunks, searching one array takes
+about two microseconds; a dictionary would use four times the memory.
 """
 
 from __future__ import annotations
@@ -14,14 +14,17 @@ from typing import NamedTuple
 
 from dfs_core.model.ids import Address
 
-_ENTRY = struct.Struct(">32sIII")  # address, offset, size, pack: an entry of a pack's own index, and the pack
-_PLACE = struct.Struct(">III")
+_ENTRY = struct.Struct(">32sIII")  # address, offset, size (as in a pack's index file), then the pack number
+_LOCATION = struct.Struct(">III")
 _DIGEST_BYTES = 32
 _SIZE = _ENTRY.size
 
 
 class Place(NamedTuple):
-    """`at` is the offset of the chunk; `pack` a number that the pack has until the node stops."""
+    """The location of a chunk: its offset `at` and size within a pack.
+
+    `pack` is a number that identifies the pack only until the node stops.
+    """
 
     at: int
     size: int
@@ -29,56 +32,59 @@ class Place(NamedTuple):
 
 
 class PackIndex:
-    """Not locked: one thread at a time may use it."""
+    """An in-memory map from chunk addresses to their locations in packs. Not thread-safe."""
 
     def __init__(self) -> None:
-        self._buckets: dict[int, bytearray] = {}
-        self._numbers: list[int] = []  # of the buckets, in order
+        self._partitions: dict[int, bytearray] = {}
+        self._numbers: list[int] = []  # the numbers of the non-empty partitions, sorted
 
     def add_all(self, entries: bytes | bytearray, pack: int) -> None:
-        """Add the entries of a pack's own index (`pack_format.ENTRY`)."""
-        buckets, ending = self._buckets, struct.pack(">I", pack)
+        """Add the entries of a pack's index file (`pack_format.ENTRY`) under the pack number `pack`."""
+        partitions, ending = self._partitions, struct.pack(">I", pack)
         length = _SIZE - len(ending)
         for at in range(0, len(entries), length):
             entry = entries[at : at + length]
             number = entry[0] << 4 | entry[1] >> 4
-            if number in buckets:
-                buckets[number] += entry + ending
+            if number in partitions:
+                partitions[number] += entry + ending
             else:
-                buckets[number] = bytearray(entry + ending)
+                partitions[number] = bytearray(entry + ending)
                 insort(self._numbers, number)
 
     def find(self, digest: bytes) -> Place | None:
-        """The place of a chunk. None: it is in no pack."""
-        bucket, at = self._entry(digest)
-        return None if at < 0 else Place(*_PLACE.unpack_from(bucket, at + _DIGEST_BYTES))
+        """Return the location of a chunk, or None if it is not in any pack."""
+        partition, at = self._entry(digest)
+        return None if at < 0 else Place(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
 
     def remove(self, digest: bytes) -> Place | None:
-        """Remove a chunk, and return where it was."""
-        bucket, at = self._entry(digest)
+        """Remove a chunk from the index. Return its former location, or None if it was not indexed."""
+        partition, at = self._entry(digest)
         if at < 0:
             return None
-        place = Place(*_PLACE.unpack_from(bucket, at + _DIGEST_BYTES))
-        bucket[at : at + _SIZE] = bucket[-_SIZE:]
-        del bucket[-_SIZE:]
-        if not bucket:
+        location = Place(*_LOCATION.unpack_from(partition, at + _DIGEST_BYTES))
+        partition[at : at + _SIZE] = partition[-_SIZE:]
+        del partition[-_SIZE:]
+        if not partition:
             number = digest[0] << 4 | digest[1] >> 4
-            del self._buckets[number], self._numbers[bisect_left(self._numbers, number)]
-        return place
+            del self._partitions[number], self._numbers[bisect_left(self._numbers, number)]
+        return location
 
     def _entry(self, digest: bytes) -> tuple[bytearray, int]:
-        bucket = self._buckets.get(digest[0] << 4 | digest[1] >> 4, bytearray())
-        at = bucket.find(digest)
-        while at > 0 and at % _SIZE:  # the same bytes across two entries
-            at = bucket.find(digest, at + 1)
-        return bucket, at
+        partition = self._partitions.get(digest[0] << 4 | digest[1] >> 4, bytearray())
+        at = partition.find(digest)
+        while at > 0 and at % _SIZE:  # a false match that straddles two entries
+            at = partition.find(digest, at + 1)
+        return partition, at
 
     def page(self, after: bytes, limit: int, end: int) -> list[tuple[Address, int]]:
-        """Up to `limit` chunks after `after` with their sizes, in address order, from the buckets below `end`."""
+        """Return (address, size) for up to `limit` chunks following `after`, in address order.
+
+        Only partitions with a number below `end` are listed.
+        """
         page: list[tuple[Address, int]] = []
         first = after[0] << 4 | after[1] >> 4 if after else 0
         for number in self._numbers[bisect_left(self._numbers, first) : bisect_left(self._numbers, end)]:
-            for digest, _, size, _ in sorted(_ENTRY.iter_unpack(self._buckets[number])):
+            for digest, _, size, _ in sorted(_ENTRY.iter_unpack(self._partitions[number])):
                 if digest > after:
                     page.append((Address(digest), size))
                     if len(page) == limit:
@@ -86,13 +92,13 @@ class PackIndex:
         return page
 
     def of(self, pack: int) -> list[tuple[bytes, int, int]]:
-        """Address, offset and size of the chunks of a pack. Reads the whole index."""
-        entries = (entry for bucket in self._buckets.values() for entry in _ENTRY.iter_unpack(bucket))
+        """Return (digest, offset, size) for each chunk in a pack. Scans the whole index."""
+        entries = (entry for partition in self._partitions.values() for entry in _ENTRY.iter_unpack(partition))
         return [(digest, at, size) for digest, at, size, number in entries if number == pack]
 
     def twice(self) -> Iterator[bytes]:
-        """The addresses of chunks that were added twice."""
-        for bucket in self._buckets.values():
-            digests = [digest for digest, _, _, _ in _ENTRY.iter_unpack(bucket)]
+        """Yield the digests of chunks that are indexed more than once."""
+        for partition in self._partitions.values():
+            digests = [digest for digest, _, _, _ in _ENTRY.iter_unpack(partition)]
             if len(set(digests)) < len(digests):
                 yield from (digest for digest, count in Counter(digests).items() if count > 1)

@@ -1,14 +1,14 @@
-"""Small chunks, many in one file (`pack_format`), so that one sync makes many of them durable.
+"""Store many small chunks in one file, a pack (see `pack_format`), so that one fsync makes them all durable.
 
-Chunks are appended to the current pack, which is synced once for all that are stored together; only then are they in
-the index (`PackIndex`), and can be read. A full pack gets an index file and never grows again. Each start begins a new
-pack.
+Chunks are appended to the current pack, which is fsynced once per batch. Only then are they added to the index
+(`PackIndex`) and become readable. A full pack gets an index file and never grows again. Each start of the node begins a
+new pack.
 
-Deleting writes slots (`PackDeletions`) and leaves the pack as it is. `compact` then gives the space back: it moves the
-last chunks of a pack to the current one and cuts the pack off before them, until nothing is left. So it needs little
-free space at a time, however large the pack.
+Deleting a chunk writes a tombstone (`PackDeletions`) and leaves the pack unchanged. `compact` reclaims the space later:
+it moves the last chunks of a pack to the current pack and truncates the old one, repeating until nothing is left. It
+therefore needs little free space at any time, however large the pack is.
 
-Content is not verified here, except that of records that a crash may have left incomplete.
+Reads are not verified here. When a pack is opened, only records that a crash may have left incomplete are verified.
 """
 
 from __future__ import annotations
@@ -52,18 +52,18 @@ from dfs_core.store.pack_format import (
 )
 from dfs_core.store.pack_index import PackIndex
 
-PACK_BYTES = 64 * MIB  # then a new one begins
-MOVED_BYTES = 2 * MIB  # by one step of `compact`
-_CACHED_MAX = MIB // 2  # smaller chunks stay in memory: somebody may read many of them soon, each with a seek
+PACK_BYTES = 64 * MIB  # a new pack begins at this size
+MOVED_BYTES = 2 * MIB  # per compaction step
+_CACHED_MAX = MIB // 2  # smaller chunks stay in the page cache: reading many of them would cost one seek each
 _GARBAGE = 0.25  # a pack with a larger share of deleted bytes is compacted …
-_GARBAGE_SHORT = 0.05  # … when space is short, with this share …
-_SMALL_MAX = 16  # … and so are small ones, if there are more
+_GARBAGE_LOW_SPACE = 0.05  # … or with this share, if space is low …
+_SMALL_MAX = 16  # … and small packs are compacted if there are more than this many
 _NAME = re.compile(rf"[0-9a-f]{{{2 * ID_BYTES}}}")
 _INDEX = ".index"
 
 
 class _Record(NamedTuple):
-    """A chunk in a pack; `at` is its offset."""
+    """A chunk in a pack. `at` is its offset."""
 
     digest: bytes
     at: int
@@ -72,130 +72,135 @@ class _Record(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Pack:
-    number: int  # in the index
+    number: int  # identifies the pack in the `PackIndex`
     id: bytes
     path: str
     size: int = 0
-    held: int = 0  # bytes of the records whose chunks are not deleted
-    damaged: bool = False  # a chunk could not be moved; the pack stays until the scrub has found it
-    closed: bool = False  # it cannot be opened; the pack stays until the next start
+    live_bytes: int = 0  # the size of the records whose chunks are not deleted
+    damaged: bool = False  # a chunk could not be moved; the pack stays until scrub has found that chunk
+    unreadable: bool = False  # the pack cannot be opened; it is left alone until the next start
 
 
 class Packs:
-    """The packs of one store. All methods block, raise OSError, and may run in many threads at once.
+    """All packs of one chunk store.
 
-    The caller never adds an address that is here, and changes an address in one thread at a time.
+    Methods do blocking I/O, may raise OSError, and may be called from many threads concurrently. The caller must never
+    add an address that is already in a pack, and must change each address from only one thread at a time.
     """
 
-    def __init__(self, folder: str, disk: Disk, *, durable: bool, only_reads: bool = False) -> None:
-        """`folder`: that of the store. `only_reads`: nothing is changed, and a node may use the folder."""
-        self._folder, self._tmp, self._only_reads = f"{folder}/{PACKS_NAME}", f"{folder}/tmp", only_reads
+    def __init__(self, data_dir: str, disk: Disk, *, durable: bool, only_reads: bool = False) -> None:
+        """With `read_only`, nothing is written, so a node may be running in `data_dir` at the same time."""
+        self._directory, self._tmp, self._read_only = f"{data_dir}/{PACKS_NAME}", f"{data_dir}/tmp", only_reads
         self._disk, self._durable = disk, durable
         self.pack_bytes = PACK_BYTES
-        self._writing = threading.Lock()  # held while files change; guards the next six
-        self._deletions = PackDeletions(self._folder, self._tmp, disk, durable=durable)
+        self._write_lock = threading.Lock()  # held while files change; guards the next six attributes
+        self._deletions = PackDeletions(self._directory, self._tmp, disk, durable=durable)
         self._current: _Pack | None = None
         self._file = -1  # the current pack
-        self._synced = 0  # how much of it is on disk
-        self._entries = bytearray()  # of its index
-        self._moving: tuple[_Pack, list[_Record]] | None = None  # the pack that is compacted, and what it still holds
-        self._looking = threading.Lock()  # held for moments; guards all below
+        self._synced = 0  # how many of its bytes are fsynced
+        self._entries = bytearray()  # its index entries
+        self._compacting: tuple[_Pack, list[_Record]] | None = (
+            None  # the pack being compacted, and its remaining chunks
+        )
+        self._index_lock = threading.Lock()  # held only briefly; guards all attributes below
         self._index = PackIndex()
         self._packs: dict[int, _Pack] = {}
         self._next = 0
-        self._held = Count(0, 0)
-        self._in_order: tuple[_Pack | None, int, list[_Record]] = None, 0, []  # where `in_order` is: pack, size, chunks
+        self._totals = Count(0, 0)
+        # Cache for `in_order`: pack, size, chunks
+        self._in_order: tuple[_Pack | None, int, list[_Record]] = None, 0, []
 
     @property
     def held(self) -> Count:
-        """The number of chunks, and their size."""
-        return self._held
+        """The number and total size of the chunks in packs, excluding deleted ones."""
+        return self._totals
 
     @property
     def wasted_bytes(self) -> int:
-        """The size of the deleted chunks whose space is not given back yet."""
-        with self._looking:
-            return sum(pack.size - pack.held for pack in self._packs.values())
+        """The space that deleted chunks still occupy, and that compaction could reclaim."""
+        with self._index_lock:
+            return sum(pack.size - pack.live_bytes for pack in self._packs.values())
 
     # -- opening and closing
 
     def open(self) -> None:
-        """Read which chunks there are. They are durable once this returns."""
+        """Load all packs into the index. Their chunks are durable once this returns."""
         try:
-            names = sorted(filter(_NAME.fullmatch, os.listdir(self._folder)))
+            names = sorted(filter(_NAME.fullmatch, os.listdir(self._directory)))
         except FileNotFoundError:
             return
-        self._deletions.open({bytes.fromhex(name) for name in names}, only_reads=self._only_reads)
+        self._deletions.open({bytes.fromhex(name) for name in names}, only_reads=self._read_only)
         for name in names:
             try:
                 self._open_pack(name)
             except OSError as error:
-                if self._only_reads:
-                    pass_over(f"{self._folder}/{name}", error)
+                if self._read_only:
+                    pass_over(f"{self._directory}/{name}", error)
                 else:
-                    self._disk.pass_over(f"{self._folder}/{name}", error, temporary=self._tmp)
-        while again := list(self._index.twice()):  # they were being moved, or replaced while their pack was closed
-            for digest in again:
+                    self._disk.pass_over(f"{self._directory}/{name}", error, temporary=self._tmp)
+        # Duplicates are chunks that were being moved, or were stored again while their pack was unreadable.
+        while duplicates := list(self._index.twice()):
+            for digest in duplicates:
                 self._prefer_intact(digest)
-            if self._only_reads:
-                for digest in again:
+            if self._read_only:
+                for digest in duplicates:
                     self._index.remove(digest)
             else:
-                self._drop(again)
+                self._drop(duplicates)
 
     def _prefer_intact(self, digest: bytes) -> None:
-        """Let the place of a chunk that is dropped next be another one, if this one is intact."""
-        place = self._index.find(digest)
-        if place and _read_intact(self._packs[place.pack].path, place.size, place.at, digest) is not None:
+        """If the first indexed copy of a duplicate chunk is intact, move it to the end, so another copy is dropped."""
+        location = self._index.find(digest)
+        if location and _read_intact(self._packs[location.pack].path, location.size, location.at, digest) is not None:
             self._index.remove(digest)
-            self._index.add_all(ENTRY.pack(digest, place.at, place.size), place.pack)  # behind the others
+            self._index.add_all(ENTRY.pack(digest, location.at, location.size), location.pack)  # after the other copies
 
     def _open_pack(self, name: str) -> None:
-        path = f"{self._folder}/{name}"
+        path = f"{self._directory}/{name}"
         pack = _Pack(self._next, bytes.fromhex(name), path, size_of_file(path))
-        if not pack.size and not self._only_reads:
+        if not pack.size and not self._read_only:
             self._disk.unlink(path)
             return
         end, entries = self._read_index(pack)
         if end < pack.size:
             self._correct_size(pack, end)
         if end < pack.size:
-            if not self._only_reads:
-                self._sync(pack)  # the process may have ended before that
-            entries += self._read_pack(pack, end)
-            if not self._only_reads:
+            if not self._read_only:
+                self._fsync(pack)  # the process may have died before its fsync
+            entries += self._scan_pack(pack, end)
+            if not self._read_only:
                 self._write_index(pack, entries)
         deleted = self._deletions.of(pack.id)
-        if deleted or end > pack.size:  # it was cut off
+        if deleted or end > pack.size:  # the latter: compaction has truncated the pack
             there = (entry for entry in ENTRY.iter_unpack(entries) if entry[1] + entry[2] <= pack.size)
             entries = b"".join(ENTRY.pack(*entry) for entry in there if entry[1] not in deleted)
         self._next += 1
         self._packs[pack.number] = pack
         self._index.add_all(entries, pack.number)
-        self._count(pack, len(entries) // ENTRY.size, sum(size for _, _, size in ENTRY.iter_unpack(entries)))
+        self._add_to_count(pack, len(entries) // ENTRY.size, sum(size for _, _, size in ENTRY.iter_unpack(entries)))
 
     def _correct_size(self, pack: _Pack, end: int) -> None:
-        """Cut off the hole with which a pack ends if its size is wrong. It has data up to `end`."""
+        """Truncate the trailing hole of a pack whose file size is corrupt. The pack has data at least up to `end`."""
         file = open_file(pack.path)
         try:
             size = data_end(file, end)
             if end and size - end < BLOCK_BYTES and not any(read_readable(file, size - end, end)):
-                size = end  # the rest of the last block
+                size = end  # only the zero padding of the last block follows
         finally:
             os.close(file)
-        if size < pack.size and not self._only_reads:
+        if size < pack.size and not self._read_only:
             self._disk.truncate(pack.path, size)
         pack.size = size
 
     def _read_index(self, pack: _Pack) -> tuple[int, bytes]:
-        """The size of the pack that its index covers, and the entries."""
+        """Read a pack's index file. Return the pack size that it covers and its entries, or (0, b"") if unusable."""
         try:
             return decode_index(content_of(pack.path + _INDEX, PACK_BYTES)) or (0, b"")
         except OSError:  # missing or unreadable
             return 0, b""
 
-    def _read_pack(self, pack: _Pack, start: int) -> bytes:
-        """The entries of the records from `start`, without those that a crash left incomplete."""
+    def _scan_pack(self, pack: _Pack, start: int) -> bytes:
+        """Scan a pack from offset `start` and return its index entries, omitting records left incomplete by a crash."""
         file = open_file(pack.path)
         try:
             found = list(read_records(file, pack.id, start, pack.size))
@@ -209,82 +214,86 @@ class Packs:
             os.close(file)
 
     def _write_index(self, pack: _Pack, entries: Buffer) -> None:
-        """Write the index of a pack that is on disk and will not grow. Without it, the next start reads the pack."""
+        """Write the index file of a finished, fsynced pack. Errors are ignored: the next start then scans the pack."""
         temporary = f"{self._tmp}/{pack.id.hex()}{_INDEX}"
         with contextlib.suppress(OSError):
             self._disk.write_new(temporary, encode_index(pack.size, entries), sync=False)
-            if os.path.isdir(pack.path + _INDEX):  # damage has made it, and no file can replace it
+            if os.path.isdir(pack.path + _INDEX):  # disk damage turned it into a directory, which rename cannot replace
                 self._disk.rename(pack.path + _INDEX, f"{self._tmp}/{secrets.token_hex(8)}")
             self._disk.rename(temporary, pack.path + _INDEX)
 
     def close(self) -> None:
-        """Close the files."""
-        with self._writing:
-            self._finish()
+        """Finish the current pack and close all files."""
+        with self._write_lock:
+            self._finish_pack()
             self._deletions.close()
 
     # -- storing
 
     def add(self, chunks: Sequence[tuple[Address, Buffer]]) -> None:
-        """Store chunks durably. After an error, none of them is here."""
-        with self._writing:
+        """Append chunks to the current pack durably. On error, none of them is stored."""
+        with self._write_lock:
             self._append(chunks)
 
     def _append(self, chunks: Sequence[tuple[Address, Buffer]], moved_from: _Pack | None = None) -> None:
         if self._current and not os.fstat(self._file).st_nlink:  # another program has deleted it
             self._forget_missing()
-        pack = self._current or self._begin()
+        pack = self._current or self._begin_pack()
         records, entries = encode_records(pack.id, pack.size, self._synced, chunks)
-        synced = self._durable or moved_from is not None  # the old copies are removed next, however old they are
+        synced = self._durable or moved_from is not None  # even if relaxed: the old copies are removed next
         try:
             self._disk.write(self._file, records)
             if synced:
                 self._disk.sync(self._file)
                 if len(records) > len(chunks) * _CACHED_MAX:
                     drop_cached(self._file, pack.size, len(records))  # as `Disk.write_new` does with files
-            if synced and not self._durable:  # `_begin` did not
-                self._disk.sync_folder(self._folder)
+            if synced and not self._durable:  # `_begin_pack` skipped this
+                self._disk.sync_folder(self._directory)
         except BaseException:
-            with contextlib.suppress(OSError):  # otherwise the next start finds some of them
+            with contextlib.suppress(OSError):  # otherwise the next start would find some of these chunks
                 self._disk.truncate(pack.path, pack.size)
-            self._finish(failed=True)
+            self._finish_pack(failed=True)
             raise
         self._entries += entries
-        with self._looking:
+        with self._index_lock:
             pack.size += len(records)
             if moved_from:
                 for address, data in chunks:
                     self._index.remove(address.digest)
-                    self._count(moved_from, -1, -len(data))
+                    self._add_to_count(moved_from, -1, -len(data))
             self._index.add_all(entries, pack.number)
-            self._count(pack, len(chunks), len(records) - len(chunks) * RECORD_BYTES)
+            self._add_to_count(pack, len(chunks), len(records) - len(chunks) * RECORD_BYTES)
         if synced:
             self._synced = pack.size
         if pack.size >= self.pack_bytes:
-            self._finish()
+            self._finish_pack()
 
-    def _begin(self) -> _Pack:
-        os.stat(self._folder if self._packs else self._tmp)  # an unmounted disk looks like an empty folder
-        if not os.path.isdir(self._folder):
-            raise_format(Path(self._folder).parent, PACKED, self._disk)  # older programs would miss these chunks
-            self._disk.ensure_folder(self._folder)
+    def _begin_pack(self) -> _Pack:
+        os.stat(self._directory if self._packs else self._tmp)  # an unmounted disk looks like an empty directory
+        if not os.path.isdir(self._directory):
+            raise_format(Path(self._directory).parent, PACKED, self._disk)  # older releases would not find these chunks
+            self._disk.ensure_folder(self._directory)
         identity = secrets.token_bytes(ID_BYTES)
-        pack = _Pack(self._next, identity, f"{self._folder}/{identity.hex()}")
+        pack = _Pack(self._next, identity, f"{self._directory}/{identity.hex()}")
         self._file = self._disk.create(pack.path)
         self._current, self._synced, self._entries = pack, 0, bytearray()
-        with self._looking:
+        with self._index_lock:
             self._next += 1
             self._packs[pack.number] = pack
         if self._durable:
             try:
-                self._disk.sync_folder(self._folder)
+                self._disk.sync_folder(self._directory)
             except BaseException:
-                self._finish(failed=True)
+                self._finish_pack(failed=True)
                 raise
         return pack
 
-    def _finish(self, *, failed: bool = False) -> None:
-        """End the current pack. After a failed sync nothing may be added: the kernel may have dropped data."""
+    def _finish_pack(self, *, failed: bool = False) -> None:
+        """Close the current pack and write its index file.
+
+        After a failed fsync (`failed`), the pack is only closed. It must not grow, since the kernel may have dropped
+        data.
+        """
         pack, self._current = self._current, None
         if pack is None:
             return
@@ -298,49 +307,52 @@ class Packs:
         finally:
             os.close(self._file)
 
-    def _count(self, pack: _Pack, chunks: int, size_bytes: int) -> None:
-        """Add to the counts."""
-        pack.held += size_bytes + chunks * RECORD_BYTES
-        self._held = Count(self._held.chunks + chunks, self._held.stored_bytes + size_bytes)
+    def _add_to_count(self, pack: _Pack, chunks: int, size_bytes: int) -> None:
+        """Add chunks to the pack's live bytes and to the totals. Negative values subtract."""
+        pack.live_bytes += size_bytes + chunks * RECORD_BYTES
+        self._totals = Count(self._totals.chunks + chunks, self._totals.stored_bytes + size_bytes)
 
     # -- reading
 
     def size_of(self, address: Address) -> int | None:
-        """The size of a chunk. None: it is not here."""
-        place = self.place_of(address)
-        return None if place is None else place[2]
+        """Return the size of a chunk, or None if it is not in any pack."""
+        location = self.place_of(address)
+        return None if location is None else location[2]
 
     def place_of(self, address: Address) -> tuple[str, int, int] | None:
-        """The path of the pack, the offset of the chunk and its size. None: it is not here."""
-        with self._looking:
-            place = self._index.find(address.digest)
-            return None if place is None else (self._packs[place.pack].path, place.at, place.size)
+        """Return the pack's path and the chunk's offset and size, or None if the chunk is not in any pack."""
+        with self._index_lock:
+            location = self._index.find(address.digest)
+            return None if location is None else (self._packs[location.pack].path, location.at, location.size)
 
     def read(self, address: Address, start: int = 0, length: int = SEALED_BYTES_MAX) -> bytes | None:
-        """The content, which is too short if the pack is damaged. None: it is not here."""
+        """Read a chunk, or a range of it, without verifying it. Returns None if it is not in any pack.
+
+        The result may be too short if the pack is damaged.
+        """
         before = None
-        while (place := self.place_of(address)) is not None:
-            path, at, size = place
+        while (location := self.place_of(address)) is not None:
+            path, at, size = location
             wanted = max(0, min(length, size - start))
             try:
                 data = _read(path, wanted, at + start)
             except FileNotFoundError:
-                if place == before:
+                if location == before:
                     raise
             else:
-                if len(data) == wanted or place == before:
+                if len(data) == wanted or location == before:
                     return data
-            before = place  # look again: it may have moved meanwhile
+            before = location  # look it up again: compaction may have just moved it
         return None
 
     def read_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
-        """As `ChunkStore.get_many`."""
+        """Read several chunks without verifying them, up to `size_max` bytes in total. Chunks not read are None."""
         found: list[bytes | None] = [None] * len(addresses)
         by_pack: dict[str, list[tuple[int, int, int]]] = {}
         for number, address in enumerate(addresses):
-            if (place := self.place_of(address)) and place[2] <= size_max:
-                size_max -= place[2]
-                by_pack.setdefault(place[0], []).append((*place[1:], number))
+            if (location := self.place_of(address)) and location[2] <= size_max:
+                size_max -= location[2]
+                by_pack.setdefault(location[0], []).append((*location[1:], number))
         for path, wanted in by_pack.items():
             with contextlib.suppress(OSError):
                 file = open_file(path)
@@ -353,11 +365,13 @@ class Packs:
         return found
 
     def salvage(self, address: Address) -> bytes:
-        """The content of a damaged chunk, with zeros for what cannot be read. OSError: its pack cannot be opened."""
-        place = self.place_of(address)
-        if place is None:
+        """Read a damaged chunk, substituting zeros for unreadable blocks. Raises OSError if its pack cannot be
+        opened.
+        """
+        location = self.place_of(address)
+        if location is None:
             return b""
-        path, at, size = place
+        path, at, size = location
         file = open_file(path)
         try:
             return read_readable(file, size, at)
@@ -365,15 +379,18 @@ class Packs:
             os.close(file)
 
     def page(self, after: Address | None, limit: int, end: int) -> list[tuple[Address, int]]:
-        """As `PackIndex.page`."""
-        with self._looking:
+        """Return (address, size) for up to `limit` chunks following `after`, from the partitions below `end`."""
+        with self._index_lock:
             return self._index.page(after.digest if after else b"", limit, end)
 
     def in_order(self, after: bytes, limit: int) -> list[tuple[bytes, Address, int]]:
-        """As `ChunkStore.list_packed`. A position is the pack's id and the offset of the chunk."""
+        """Return (position, address, size) for up to `limit` chunks following position `after`, in their order on disk.
+
+        A position is the pack's id followed by the chunk's offset.
+        """
         first, at = after[:ID_BYTES], int.from_bytes(after[ID_BYTES:], "big")
         while True:
-            with self._looking:
+            with self._index_lock:
                 packs = [pack for pack in self._packs.values() if pack.id >= first]
             if not packs:
                 return []
@@ -389,66 +406,67 @@ class Packs:
     # -- deleting
 
     def delete(self, addresses: Sequence[Address]) -> list[bool]:
-        """Delete chunks durably. Returns which were here. After an error, any of them may be deleted."""
-        with self._writing:
-            with self._looking:
+        """Delete chunks durably. Return for each whether it was in a pack. On error, any subset may be deleted."""
+        with self._write_lock:
+            with self._index_lock:
                 here = {address.digest for address in addresses if self._index.find(address.digest)}
             self._drop(here)
         were_here = []
-        for address in addresses:  # one that occurs twice is deleted once
+        for address in addresses:  # an address that occurs twice is reported as deleted only once
             were_here.append(address.digest in here)
             here.discard(address.digest)
         return were_here
 
     def forget(self, address: Address, error: OSError) -> None:
-        """Forget a chunk because opening its pack gives this error, which is raised if it concerns the whole disk.
+        """Remove a chunk from the index, without deleting it, because opening its pack failed with `error`.
 
-        The next start finds the chunk if the file system was repaired.
+        Raises `error` instead if it affects the whole disk. If the file system is repaired, the next start finds the
+        chunk again.
         """
         if found := self.place_of(address):
             self._disk.pass_over(found[0], error, temporary=self._tmp)
-        with self._writing:
-            with self._looking:
-                place = self._index.remove(address.digest)
-                if place is None:
+        with self._write_lock:
+            with self._index_lock:
+                location = self._index.remove(address.digest)
+                if location is None:
                     return
-                pack = self._packs[place.pack]
-                self._count(pack, -1, -place.size)
-                pack.closed = True
+                pack = self._packs[location.pack]
+                self._add_to_count(pack, -1, -location.size)
+                pack.unreadable = True
             if pack is self._current:
-                self._finish(failed=True)
-            if self._moving and self._moving[0] is pack:
-                self._moving = None
+                self._finish_pack(failed=True)
+            if self._compacting and self._compacting[0] is pack:
+                self._compacting = None
 
     def _drop(self, digests: Collection[bytes]) -> None:
-        """Delete a place of each of these chunks."""
+        """Delete one copy of each of these chunks: remove it from the index and write its tombstone."""
         if not digests:
             return
         self._deletions.prepare(len(digests))
-        places: list[tuple[bytes, int]] = []
-        with self._looking:
-            for place in filter(None, map(self._index.remove, digests)):
-                pack = self._packs[place.pack]
-                self._count(pack, -1, -place.size)
-                pack.damaged = False  # perhaps this was the reason
-                places.append((pack.id, place.at))
-        self._deletions.add(places)
+        locations: list[tuple[bytes, int]] = []
+        with self._index_lock:
+            for location in filter(None, map(self._index.remove, digests)):
+                pack = self._packs[location.pack]
+                self._add_to_count(pack, -1, -location.size)
+                pack.damaged = False  # this may have been the damaged chunk
+                locations.append((pack.id, location.at))
+        self._deletions.add(locations)
 
     def are_others(self) -> bool:
-        """Whether there are other packs in the folder than `open` found."""
+        """Return whether the set of packs on disk differs from the set that `open` found."""
         known = {os.path.basename(pack.path) for pack in self._packs.values()}
-        return os.path.isdir(self._folder) and known != set(filter(_NAME.fullmatch, os.listdir(self._folder)))
+        return os.path.isdir(self._directory) and known != set(filter(_NAME.fullmatch, os.listdir(self._directory)))
 
     def check_mounted(self) -> None:
-        """FileNotFoundError: the folder is gone, which says nothing about the chunks."""
-        os.stat(self._folder)
+        """Raise FileNotFoundError if `packs/` is gone: an unmounted disk must not look like missing chunks."""
+        os.stat(self._directory)
 
     def look_for_files(self) -> None:
-        """Forget the chunks of packs that another program has deleted. FileNotFoundError: there is no folder."""
+        """Forget the chunks of packs that another program has deleted. Raises FileNotFoundError if `packs/` is gone."""
         if not self._packs:
             return
         self.check_mounted()
-        with self._writing:
+        with self._write_lock:
             self._forget_missing()
 
     def _forget_missing(self) -> None:
@@ -456,107 +474,113 @@ class Packs:
             if pack is self._current:
                 os.close(self._file)
                 self._current = None
-            if self._moving and self._moving[0] is pack:
-                self._moving = None
-            with self._looking:
+            if self._compacting and self._compacting[0] is pack:
+                self._compacting = None
+            with self._index_lock:
                 del self._packs[pack.number]
                 for digest, _, size in self._index.of(pack.number):
                     self._index.remove(digest)
-                    self._count(pack, -1, -size)
+                    self._add_to_count(pack, -1, -size)
 
-    def give_back(self, keep: Callable[[Address, bytes], None], synced: Callable[[], None]) -> None:
-        """Give each chunk to `keep`, and delete each pack after `synced`. At the end there is no folder.
+    def give_back(self, write_chunk: Callable[[Address, bytes], None], flush: Callable[[], None]) -> None:
+        """Pass every chunk to `write_chunk`, then delete all packs and their directory.
 
-        After an error, the rest is still here.
+        `flush` is called before each pack is deleted, and must make its chunks durable. On error, the remaining packs
+        are kept.
         """
-        if not os.path.isdir(self._folder):
+        if not os.path.isdir(self._directory):
             return
-        with self._writing:
-            self._finish()
+        with self._write_lock:
+            self._finish_pack()
             for pack in list(self._packs.values()):
                 records = self._records_of(pack)
                 for digest, _, _ in records:
-                    keep(Address(digest), self.salvage(Address(digest)))
-                synced()
-                with self._looking:
+                    write_chunk(Address(digest), self.salvage(Address(digest)))
+                flush()
+                with self._index_lock:
                     for digest, _, size in records:
                         self._index.remove(digest)
-                        self._count(pack, -1, -size)
+                        self._add_to_count(pack, -1, -size)
                 self._remove(pack)
             self._deletions.close()
-            shutil.rmtree(self._folder)
-            self._disk.sync_folder(os.path.dirname(self._folder))
+            shutil.rmtree(self._directory)
+            self._disk.sync_folder(os.path.dirname(self._directory))
 
-    # -- giving space back
+    # -- compaction
 
     def compact(self, *, short: bool = False) -> bool:
-        """Do one step, which moves MOVED_BYTES and at most one chunk more. False: there is nothing to do.
+        """Run one compaction step, which moves MOVED_BYTES plus at most one chunk. Return False if there is no work.
 
-        `short`: space is short, so that smaller gains count, too.
+        If `low_space` is set, packs with a smaller share of deleted bytes are compacted too.
         """
-        with self._writing:
-            if self._moving is None:
-                pack = self._next_to_compact(_GARBAGE_SHORT if short else _GARBAGE)
+        with self._write_lock:
+            if self._compacting is None:
+                pack = self._next_to_compact(_GARBAGE_LOW_SPACE if short else _GARBAGE)
                 if pack is None:
                     return False
                 if pack is self._current:
-                    self._finish()
-                self._moving = pack, self._records_of(pack)
-            elif not self._move(*self._moving):
-                self._moving = None
+                    self._finish_pack()
+                self._compacting = pack, self._records_of(pack)
+            elif not self._move(*self._compacting):
+                self._compacting = None
                 return True
-            pack, records = self._moving
+            pack, records = self._compacting
             try:
                 if records:
-                    self._cut(pack, records[-1].at + records[-1].size)
+                    self._truncate(pack, records[-1].at + records[-1].size)
                 else:
-                    self._moving = None
+                    self._compacting = None
                     self._remove(pack)
             except OSError as error:
                 pass_over(pack.path, error, deleting=True)
-                self._moving, pack.damaged = None, True  # the others still give their space back
+                self._compacting, pack.damaged = None, True  # the other packs can still be compacted
         return True
 
     def _next_to_compact(self, share: float) -> _Pack | None:
-        """The pack with the largest share of deleted bytes, if that is more than `share`; or a small pack of many."""
-        with self._looking:
-            packs = [pack for pack in self._packs.values() if pack.size and not pack.damaged and not pack.closed]
+        """Return the pack with the largest share of deleted bytes, if that exceeds `share`.
+
+        Otherwise return the smallest pack if there are too many small ones, or else None.
+        """
+        with self._index_lock:
+            packs = [pack for pack in self._packs.values() if pack.size and not pack.damaged and not pack.unreadable]
         if not packs:
             return None
-        worst = max(packs, key=self._garbage)
-        if self._garbage(worst) > share:
+        worst = max(packs, key=self._garbage_share)
+        if self._garbage_share(worst) > share:
             return worst
         small = [pack for pack in packs if pack.size < self.pack_bytes // 4 and pack is not self._current]
         return min(small, key=lambda pack: pack.size) if len(small) > _SMALL_MAX else None
 
-    def _garbage(self, pack: _Pack) -> float:
-        whole = (
-            self.pack_bytes if pack is self._current and pack.held else pack.size
-        )  # the current one is still to grow
-        return (pack.size - pack.held) / whole
+    def _garbage_share(self, pack: _Pack) -> float:
+        # The current pack will still grow, so compare with its final size.
+        whole = self.pack_bytes if pack is self._current and pack.live_bytes else pack.size
+        return (pack.size - pack.live_bytes) / whole
 
     def _records_of(self, pack: _Pack) -> list[_Record]:
-        """The chunks of a pack, in the order of their places."""
+        """Return the live chunks of a pack, ordered by offset."""
         entries = bytes(self._entries) if pack is self._current else self._read_index(pack)[1]
-        with self._looking:
+        with self._index_lock:
             records = [
                 _Record(digest, at, size)
                 for digest, at, size in ENTRY.iter_unpack(entries)
                 if self._index.find(digest) == (at, size, pack.number)
             ]
-            if sum(record.size + RECORD_BYTES for record in records) != pack.held:  # the file is damaged
+            if sum(record.size + RECORD_BYTES for record in records) != pack.live_bytes:  # the index file is damaged
                 records = sorted((_Record(*entry) for entry in self._index.of(pack.number)), key=lambda each: each.at)
         return records
 
     def _move(self, pack: _Pack, records: list[_Record]) -> bool:
-        """Move the last records to the current pack. False: one is damaged. Then, and after an OSError, they stay."""
+        """Move the last chunks in `records` to the current pack, and remove them from the list.
+
+        Returns False if one of them is damaged. In that case, and after an OSError, nothing is moved.
+        """
         moved: list[tuple[Address, Buffer]] = []
         left, size_bytes = len(records), 0
         while left and size_bytes < MOVED_BYTES:
             left -= 1
             digest, at, size = records[left]
-            with self._looking:
-                if self._index.find(digest) != (at, size, pack.number):  # deleted meanwhile
+            with self._index_lock:
+                if self._index.find(digest) != (at, size, pack.number):  # deleted in the meantime
                     continue
             data = _read_intact(pack.path, size, at, digest)
             if data is None:
@@ -569,26 +593,26 @@ class Packs:
         del records[left:]
         return True
 
-    def _cut(self, pack: _Pack, size: int) -> None:
-        """Cut the pack off, durably: otherwise a chunk that was moved and deleted could appear again."""
+    def _truncate(self, pack: _Pack, size: int) -> None:
+        """Truncate a pack durably. Without the fsync, a chunk that was moved and then deleted could reappear."""
         if size < pack.size:
             self._disk.truncate(pack.path, size)
             pack.size = size
             if self._durable:
-                self._sync(pack)
+                self._fsync(pack)
 
     def _remove(self, pack: _Pack) -> None:
-        """Delete the files of a pack that holds nothing, durably, for the same reason."""
+        """Delete an empty pack and its index file durably, so that chunks that were moved out of it cannot reappear."""
         with contextlib.suppress(FileNotFoundError):
             self._disk.unlink(pack.path + _INDEX)
         self._disk.unlink(pack.path)
         if self._durable:
-            self._disk.sync_folder(self._folder)
-        with self._looking:
+            self._disk.sync_folder(self._directory)
+        with self._index_lock:
             del self._packs[pack.number]
         self._deletions.forget(pack.id)
 
-    def _sync(self, pack: _Pack) -> None:
+    def _fsync(self, pack: _Pack) -> None:
         file = self._disk.reopen(pack.path)
         try:
             self._disk.sync(file)
@@ -596,13 +620,13 @@ class Packs:
             os.close(file)
 
 
-def look_into(folder: Path) -> Packs:
-    """The packs of a node's folder, for reading only. The node may run: what it has deleted or moved later is missing.
+def look_into(data_dir: Path) -> Packs:
+    """Open the packs of a data directory read-only. May raise OSError.
 
-    Raises OSError.
+    The node may be running. Chunks that it deletes or moves after this call will not be found.
     """
     while True:
-        packs = Packs(str(folder), Disk(), durable=False, only_reads=True)
+        packs = Packs(str(data_dir), Disk(), durable=False, only_reads=True)
         try:
             packs.open()
         except FileNotFoundError:  # a pack was deleted just now
@@ -623,7 +647,7 @@ def _read(path: str, size: int, at: int) -> bytes:
 
 
 def _read_intact(path: str, size: int, at: int, digest: bytes) -> bytes | None:
-    """The content of a chunk. None: it is damaged or gone."""
+    """Read and verify a chunk from a pack. Returns None if it is damaged or the pack is gone."""
     try:
         data = _read(path, size, at)
     except OSError as error:
@@ -634,7 +658,7 @@ def _read_intact(path: str, size: int, at: int, digest: bytes) -> bytes | None:
 
 
 def _is_gone(path: str) -> bool:
-    """Whether there is no such file. One that cannot be looked at is not gone."""
+    """Return whether the file definitely does not exist. A stat that fails for another reason returns False."""
     try:
         os.stat(path)
     except OSError as error:

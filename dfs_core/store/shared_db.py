@@ -1,4 +1,4 @@
-"""A SQLite file with one connection, which any thread may use."""
+"""A SQLite database with a single connection, shared by all threads."""
 
 from __future__ import annotations
 
@@ -11,12 +11,18 @@ from dfs_core.db.connection import Connection, check_pages, open_writable, trans
 
 
 class SharedFile:
-    """The open file. All methods block and may be called from any thread."""
+    """A SQLite database whose single connection is guarded by a lock.
+
+    All methods do blocking I/O and may be called from any thread.
+    """
 
     def __init__(
         self, path: Path, *, marker: int, schema_version: int, schema: Sequence[str], synced: bool = True
     ) -> None:
-        """Open or create it, as `open_writable` does. FileDamaged, StoreError."""
+        """Open or create the database with `open_writable`.
+
+        Raises FileDamaged if it is damaged, and StoreError if it is otherwise unusable.
+        """
         self.path = path
         self._lock = threading.Lock()
         self._connection = open_writable(
@@ -25,25 +31,25 @@ class SharedFile:
 
     @contextmanager
     def reading(self) -> Iterator[Connection]:
-        """The connection, for a query. StoreError."""
+        """Lock and yield the connection for a query. SQLite errors are raised as StoreError."""
         with self._lock, translated(self.path):
             yield self._connection
 
     @contextmanager
     def writing(self) -> Iterator[Connection]:
-        """The connection in a transaction, which is committed at the end or rolled back by an exception.
+        """Lock and yield the connection in a transaction, which commits on exit or rolls back on an exception.
 
-        StoreFull: the disk is full and nothing was changed. StoreError.
+        Raises StoreFull, without changing anything, if the disk is full, and StoreError for other SQLite errors.
         """
         with self._lock, translated(self.path), transaction(self._connection):
             yield self._connection
 
     def check(self) -> None:
-        """Read all pages. FileDamaged, StoreError."""
+        """Read and verify all pages. Raises FileDamaged if one is damaged, and StoreError if the file is unusable."""
         with self._lock:
             check_pages(self._connection, self.path)
 
     def close(self) -> None:
-        """Close the file. Idempotent; other calls then raise StoreError."""
+        """Close the database. Idempotent. Afterwards, all other calls raise StoreError."""
         with self._lock, translated(self.path):
             self._connection.close()

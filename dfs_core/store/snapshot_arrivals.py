@@ -1,9 +1,10 @@
-"""A vault's second record of when the roots of catalog snapshots arrived. With them, everything else is found.
+"""A vault's backup record of when the root chunks of catalog snapshots arrived. Recovery starts from these roots.
 
-    snapshots/<64 hex>    a hole as long as the root; its date is that of the arrival
-    snapshots/all         empty; each root among the vault's chunks has such a file
+    snapshots/<64 hex>    a sparse file with the size of the root; its mtime is the time of arrival
+    snapshots/all         empty; exists once every root among the vault's chunks has such a file
 
-The first record is in `held.sqlite`. If that is lost, it is filled from here; without `all`, from the chunks as well.
+The primary record is in `held.sqlite`. If that is lost, it is rebuilt from these files and, unless `all` exists, from a
+scan of the chunks.
 """
 
 from __future__ import annotations
@@ -20,60 +21,62 @@ _ROOT = re.compile(r"[0-9a-f]{64}")
 
 
 class Noted(NamedTuple):
-    """The size of a root, and when it arrived by the wall clock."""
+    """The size of a snapshot's root chunk, and the wall clock time at which it arrived on the vault."""
 
     size_bytes: int
     wall_s: float
 
 
 class ArrivalNotes:
-    """All methods block. A note that cannot be written is left out, since the first record has it, too."""
+    """The files in a vault's snapshots/ directory, which record when each snapshot root arrived.
 
-    def __init__(self, folder: Path) -> None:
-        """`folder`: that of the vault."""
-        self._folder = folder / "snapshots"
-        self._all = self._folder / "all"
+    All methods do blocking I/O. Write errors are ignored, since `held.sqlite` has the same information.
+    """
+
+    def __init__(self, data_dir: Path) -> None:
+        self._directory = data_dir / "snapshots"
+        self._all = self._directory / "all"
 
     @property
     def are_unfinished(self) -> bool:
-        """Whether roots are being looked for among the chunks. False for a vault of an older release."""
-        return self._folder.is_dir() and not self.are_complete
+        """Whether the scan of all chunks for roots has begun but not finished. False on a vault of an older release."""
+        return self._directory.is_dir() and not self.are_complete
 
     @property
     def are_complete(self) -> bool:
-        """Whether each root has a note."""
+        """Whether every snapshot root on this vault has an arrival file."""
         return self._all.is_file()
 
     def read(self) -> dict[Address, Noted]:
-        """All notes."""
+        """Return all recorded arrivals by the address of the root."""
         found: dict[Address, Noted] = {}
-        with suppress(OSError), os.scandir(self._folder) as entries:
+        with suppress(OSError), os.scandir(self._directory) as entries:
             for entry in entries:
                 if _ROOT.fullmatch(entry.name):
-                    facts = entry.stat()
-                    found[Address.parse(entry.name)] = Noted(facts.st_size, facts.st_mtime)
+                    info = entry.stat()
+                    found[Address.parse(entry.name)] = Noted(info.st_size, info.st_mtime)
         return found
 
-    def add(self, root: Address, noted: Noted) -> None:
-        """Note the arrival of a root."""
+    def add(self, root: Address, arrival: Noted) -> None:
+        """Record the arrival of a snapshot root."""
         with suppress(OSError):
-            path = self._folder / str(root)
+            path = self._directory / str(root)
             self.begin()
             path.touch(mode=0o600)
-            os.truncate(path, noted.size_bytes)
-            os.utime(path, (noted.wall_s, noted.wall_s))
+            os.truncate(path, arrival.size_bytes)
+            os.utime(path, (arrival.wall_s, arrival.wall_s))
 
     def remove(self, root: Address) -> None:
-        """The root is deleted."""
+        """Remove the arrival file of a root that was deleted."""
         with suppress(OSError):
-            (self._folder / str(root)).unlink()
+            (self._directory / str(root)).unlink()
 
     def begin(self) -> None:
-        """From now on, the notes are unfinished unless they are complete."""
+        """Create the directory. The record counts as unfinished until `finish` is called."""
         with suppress(OSError):
-            self._folder.mkdir(mode=0o700, exist_ok=True)
+            self._directory.mkdir(mode=0o700, exist_ok=True)
 
     def finish(self) -> None:
-        """Each root has a note now."""
+        """Mark the record as complete: every snapshot root now has an arrival file."""
         with suppress(OSError):
             self._all.touch(mode=0o600)

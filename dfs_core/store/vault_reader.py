@@ -1,10 +1,11 @@
-"""Reading everything that a vault has, from its folder or its bucket, without its node and without asking anybody.
+"""Read a vault's chunks offline, directly from its data directory or bucket, without its node or the cluster.
 
-This finds also the chunks that the cluster has ordered away and the vault still holds (`deletion_hold.py`): their bytes
-are where they were. Nothing is written or locked, so the vault may run meanwhile, and a copy of its folder will do.
+This also finds chunks that the cluster has deleted but that are still under the vault's deletion hold
+(`deletion_hold.py`), since their bytes are still in place. Nothing is written or locked, so the vault may be running,
+and a copy of its data directory works too.
 
-`arrivals` lists the roots of catalog snapshots by the vault's own record. A chunk's name is its hash, so a snapshot
-that arrived at some time contains nothing that was done later.
+`arrivals` lists the roots of catalog snapshots according to the vault's own record. A chunk's address is its hash, so a
+snapshot cannot contain any change made after it arrived.
 """
 
 from __future__ import annotations
@@ -32,71 +33,82 @@ from dfs_core.store.object_url import ObjectPlace
 from dfs_core.store.packs import look_into
 from dfs_core.store.snapshot_arrivals import ArrivalNotes
 
-_ASKED_AT_ONCE = 16
-_LOOKS = 3
-_LOOKED_AT_ONCE = 256
+_CONCURRENT_REQUESTS = 16
+_READ_ATTEMPTS = 3
+_SCAN_PAGE_CHUNKS = 256
 
 
 class VaultReader(Protocol):
-    """Everything that one vault has. All methods block and may be called from any thread. StoreError."""
+    """Read-only access to all chunks of one vault, including those under a deletion hold.
+
+    All methods do blocking I/O, may be called from any thread, and raise StoreError if the storage is unusable.
+    """
 
     def get(self, address: Address) -> bytes:
-        """A chunk, checked against its address. ChunkNotFound, ChunkCorrupt."""
+        """Return a chunk, verified against its address.
+
+        Raises ChunkNotFound if the vault has no copy, and ChunkCorrupt if the copy is damaged.
+        """
         ...
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
-        """Which of these chunks are there, in their order."""
+        """Return for each of `addresses` whether the vault has the chunk."""
         ...
 
     def arrivals(self) -> list[Root]:
-        """The roots of catalog snapshots, the newest first.
+        """Return the roots of catalog snapshots with their arrival times, newest first.
 
-        Without the vault's record, all chunks are looked through, and the dates of their files count.
+        If the vault's record of arrivals is missing, all chunks are scanned, and their mtimes serve as arrival times.
         """
         ...
 
     def look_through(self) -> Iterator[Root | None]:
-        """The roots among all chunks, in no order. None after each few chunks, so that the caller can rest."""
+        """Scan all chunks and yield the snapshot roots, in any order.
+
+        Yields None after every few chunks, so that the caller can throttle the scan.
+        """
         ...
 
 
-def open_past(place: str | Path) -> VaultReader:
-    """What the vault at `place` has: its data folder, or the address of its bucket.
+def open_past(location: str | Path) -> VaultReader:
+    """Open a reader for the vault at `location`, which is a data directory or the URL of a bucket.
 
-    StoreError: there are no chunks. ConfigError: the credentials for the bucket are missing.
+    Raises StoreError if there are no chunks there, and ConfigError if the bucket's credentials are missing.
     """
-    if isinstance(place, str) and "://" in place:
-        return BucketPast(ObjectPlace.parse(place))
-    return FolderPast(Path(place))
+    if isinstance(location, str) and "://" in location:
+        return BucketPast(ObjectPlace.parse(location))
+    return FolderPast(Path(location))
 
 
 class FolderPast:
-    """A data folder."""
+    """The `VaultReader` for a vault's data directory."""
 
-    def __init__(self, folder: Path) -> None:
-        """StoreError: there are no chunks in it."""
-        self._folder, self._chunks = folder, folder / "chunks"
+    def __init__(self, data_dir: Path) -> None:
+        """Open the packs read-only. Raises StoreError if the directory has no `chunks/`."""
+        self._data_dir, self._chunks = data_dir, data_dir / "chunks"
         if not self._chunks.is_dir():
-            raise StoreError(f"{folder} has no folder 'chunks': give the data folder of a vault")
-        with our_errors(folder):
-            self._packs = look_into(folder)
+            raise StoreError(f"{data_dir} has no 'chunks' directory: specify the data directory of a vault")
+        with our_errors(data_dir):
+            self._packs = look_into(data_dir)
 
     def _is_packed(self, address: Address) -> bool:
-        if not self._packs.place_of(address) and self._packs.are_others():  # a running vault has moved some
-            self._packs = look_into(self._folder)
+        if not self._packs.place_of(address) and self._packs.are_others():  # a running vault has moved chunks
+            self._packs = look_into(self._data_dir)
         return self._packs.place_of(address) is not None
 
-    def _packed(self, address: Address) -> bytes | None:
-        """The content of a chunk in a pack. None: it is in none."""
+    def _read_packed(self, address: Address) -> bytes | None:
+        """Read a chunk from its pack, retrying if it does not match its address. Returns None if it is not in a
+        pack.
+        """
         data = None
-        for _ in range(_LOOKS):
+        for _ in range(_READ_ATTEMPTS):
             if not self._is_packed(address):
                 return None
             with suppress(FileNotFoundError):
                 data = self._packs.read(address)
             if data is not None and Address.of(data) == address:
                 break
-            self._packs = look_into(self._folder)  # damaged, or a running vault has just moved it
+            self._packs = look_into(self._data_dir)  # damaged, or a running vault has just moved it
         return data
 
     def _path(self, address: Address) -> Path:
@@ -111,12 +123,12 @@ class FolderPast:
             except OSError as error:
                 if not isinstance(error, FileNotFoundError) and not is_damage(error):
                     raise
-                packed = self._packed(address)
+                packed = self._read_packed(address)
                 if packed is None:
                     missing = isinstance(error, FileNotFoundError)
-                    raise (ChunkNotFound if missing else ChunkCorrupt)(str(address), str(self._folder)) from None
+                    raise (ChunkNotFound if missing else ChunkCorrupt)(str(address), str(self._data_dir)) from None
                 data = packed
-        check_content(address, data, str(self._folder))
+        check_content(address, data, str(self._data_dir))
         return data
 
     def which(self, addresses: Sequence[Address]) -> list[bool]:
@@ -124,53 +136,55 @@ class FolderPast:
             return [lexists(self._path(address)) or self._is_packed(address) for address in addresses]
 
     def arrivals(self) -> list[Root]:
-        noted = self._noted()
-        if not noted or ArrivalNotes(self._folder).are_unfinished:
-            known = {root.address for root in noted}
-            noted += [root for root in self.look_through() if root and root.address not in known]
-        return sorted(noted, key=lambda root: root.age_s)
+        roots = self._recorded_roots()
+        if not roots or ArrivalNotes(self._data_dir).are_unfinished:
+            known = {root.address for root in roots}
+            roots += [root for root in self.look_through() if root and root.address not in known]
+        return sorted(roots, key=lambda root: root.age_s)
 
-    def _noted(self) -> list[Root]:
-        """The vault's own record; empty if there is none that can be read."""
-        with suppress(StoreError), our_errors(self._folder):
-            check_kind(self._folder / HELD_NAME)
-            return read_roots(self._folder / HELD_NAME)
-        # SQLite may need to write beside the file, which this disk may not allow
+    def _recorded_roots(self) -> list[Root]:
+        """Return the snapshot roots recorded in `held.sqlite`, or an empty list if it cannot be read."""
+        with suppress(StoreError), our_errors(self._data_dir):
+            check_kind(self._data_dir / HELD_NAME)
+            return read_roots(self._data_dir / HELD_NAME)
+        # SQLite may need to create files next to the database, which this disk may not allow, so read a copy.
         with (
             suppress(StoreError, shutil.Error),
-            our_errors(self._folder),
+            our_errors(self._data_dir),
             tempfile.TemporaryDirectory(prefix="dfs-past-") as name,
         ):
             for end in ("", "-wal"):
-                if (source := self._folder / f"{HELD_NAME}{end}").exists():
+                if (source := self._data_dir / f"{HELD_NAME}{end}").exists():
                     shutil.copy(source, Path(name, f"{HELD_NAME}{end}"))
             return read_roots(Path(name, HELD_NAME))
         return []
 
     def look_through(self) -> Iterator[Root | None]:
-        now, noted = SystemClock().wall(), ArrivalNotes(self._folder).read()
+        now, arrivals = SystemClock().wall(), ArrivalNotes(self._data_dir).read()
 
         def root(address: Address, size_bytes: int, stored_s: float) -> Root:
-            stored_s = noted[address].wall_s if address in noted else stored_s
+            stored_s = arrivals[address].wall_s if address in arrivals else stored_s
             return Root(address, size_bytes, max(0.0, now - stored_s), stored_s)
 
         with our_errors(self._chunks):
-            for bucket in sorted(os.listdir(self._chunks)):  # noqa: PTH208 - only names
-                for entry in os.scandir(self._chunks / bucket) if len(bucket) == 3 else ():
-                    if len(entry.name) == 2 * Address.size and (facts := _facts_of_root(entry)):
-                        yield root(Address.parse(entry.name), facts.st_size, facts.st_mtime)
+            for partition in sorted(os.listdir(self._chunks)):  # noqa: PTH208 - only names
+                for entry in os.scandir(self._chunks / partition) if len(partition) == 3 else ():
+                    if len(entry.name) == 2 * Address.size and (info := _stat_if_root(entry)):
+                        yield root(Address.parse(entry.name), info.st_size, info.st_mtime)
                 yield None
             after = b""
-            while page := self._packs.in_order(after, _LOOKED_AT_ONCE):
+            while page := self._packs.in_order(after, _SCAN_PAGE_CHUNKS):
                 after = page[-1][0]
                 for _, address, size_bytes in page:
-                    place = self._packs.place_of(address)
-                    if place and self._start_of(address) == ROOT_MARKER:
-                        yield root(address, size_bytes, Path(place[0]).stat().st_mtime)  # it may have grown later
+                    location = self._packs.place_of(address)
+                    if location and self._start_of(address) == ROOT_MARKER:
+                        yield root(
+                            address, size_bytes, Path(location[0]).stat().st_mtime
+                        )  # the pack may have grown since
                 yield None
 
     def _start_of(self, address: Address) -> bytes | None:
-        """The first bytes of a chunk in a pack. None: they cannot be read."""
+        """Return the first bytes of a chunk in a pack, or None if they cannot be read."""
         try:
             return self._packs.read(address, 0, len(ROOT_MARKER))
         except OSError as error:
@@ -179,18 +193,18 @@ class FolderPast:
 
 
 class BucketPast:
-    """Object storage. The dates are those of the service."""
+    """The `VaultReader` for a vault in object storage. Arrival times come from the service's clock."""
 
-    def __init__(self, place: ObjectPlace) -> None:
-        """StoreError: no vault has its chunks there, or it cannot be reached."""
-        place.check_library()
+    def __init__(self, url: ObjectPlace) -> None:
+        """Connect to the bucket. Raises StoreError if it is unreachable or no node has claimed the location."""
+        url.check_library()
         from dfs_core.store.object_backend import connected, owner_of
 
-        self._text, self._objects = place.text, connected(place)
+        self._text, self._objects = url.text, connected(url)
         owner = owner_of(self._objects)
         if owner is None:
-            raise StoreError(f"{place.text} has no chunks of a vault: check the address")
-        self.cluster = owner.cluster  # empty: unknown
+            raise StoreError(f"{url.text} contains no vault's chunks: check the URL")
+        self.cluster = owner.cluster  # empty if unknown
 
     def get(self, address: Address) -> bytes:
         from dfs_core.store.object_backend import chunk_name
@@ -207,7 +221,7 @@ class BucketPast:
     def which(self, addresses: Sequence[Address]) -> list[bool]:
         from dfs_core.store.object_backend import chunk_name
 
-        with ThreadPoolExecutor(_ASKED_AT_ONCE) as threads:
+        with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as threads:
             return [
                 size_bytes is not None for size_bytes in threads.map(self._objects.size_of, map(chunk_name, addresses))
             ]
@@ -216,7 +230,7 @@ class BucketPast:
         return sorted(filter(None, self.look_through()), key=lambda root: root.age_s)
 
     def look_through(self) -> Iterator[Root | None]:
-        """The roots that were noted when they were put; without any, all chunks are looked through."""
+        """Yield the snapshot roots recorded under snapshots/. If there are none, scan all chunks for roots."""
         from dfs_core.store.object_backend import address_in, chunk_name, noted_roots
 
         now, length, some = SystemClock().wall(), len(ROOT_MARKER), False
@@ -227,7 +241,7 @@ class BucketPast:
                 yield Root(address, size_bytes, max(0.0, now - stored_s), stored_s)
         if some:
             return
-        with ThreadPoolExecutor(_ASKED_AT_ONCE) as threads:
+        with ThreadPoolExecutor(_CONCURRENT_REQUESTS) as threads:
             for page in self._objects.list("chunks"):
                 chunks = [each for each in page if address_in(each.name) and each.size_bytes > length]
                 starts = threads.map(lambda each: self._start_of(each.name, length), chunks)
@@ -244,8 +258,8 @@ class BucketPast:
             return None
 
 
-def _facts_of_root(entry: os.DirEntry[str]) -> os.stat_result | None:
-    """None: it is another chunk, or damaged."""
+def _stat_if_root(entry: os.DirEntry[str]) -> os.stat_result | None:
+    """Stat a chunk file if it is the root of a snapshot. Returns None if it is another chunk or is damaged."""
     try:
         return entry.stat() if read_small(entry.path, len(ROOT_MARKER)) == ROOT_MARKER else None
     except OSError as error:

@@ -1,1 +1,1 @@
-"""What a chunk store of your own is tested with (docs/store.md)."""
+"""Tests for third-party chunk store backends (see docs/store.md)."""

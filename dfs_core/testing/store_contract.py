@@ -1,4 +1,4 @@
-"""What every chunk store promises, as tests. A backend's test module subclasses `ChunkStoreContract` and gives `store`.
+"""Contract tests that every chunk store must pass. Subclass `ChunkStoreContract` and provide a `store` fixture.
 
 ```python
 class TestMyStore(ChunkStoreContract):
@@ -6,7 +6,8 @@ class TestMyStore(ChunkStoreContract):
     async def store(self, tmp_path): ...
 ```
 
-Durability is not here: a crash cannot be had through the contract (see the crash points of the file store's tests).
+Durability is not tested here, since the interface offers no way to simulate a crash. For the local backend, see
+`tests/unit/store/test_*_crash.py`.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ MILK = Address.of(b"milk")
 
 
 def numbered(count: int) -> dict[Address, bytes]:
-    """As many different chunks, of different sizes, in address order."""
+    """Return `count` distinct chunks of varying sizes, in address order."""
     chunks = (b"chunk %d" % number * (1 + number % 7) for number in range(count))
     return dict(sorted((Address.of(chunk), chunk) for chunk in chunks))
 
@@ -73,7 +74,7 @@ class ChunkStoreContract:
             await store.put(Address.of(larger), larger)
         assert not await store.has(Address.of(larger))
 
-    # -- wrong bytes
+    # -- corrupt data
 
     async def test_bytes_under_a_wrong_address_are_refused(self, store: ChunkStore) -> None:
         with pytest.raises(ChunkCorrupt, match=str(TEA)):
@@ -141,7 +142,7 @@ class ChunkStoreContract:
             put.cancel()
             await asyncio.wait([put])
             buffer[:] = bytes(len(buffer))
-            for _ in range(10):  # what goes on behind the caller's back gets its chance to
+            for _ in range(10):  # give any background work of the backend a chance to run
                 await asyncio.sleep(0)
             if await store.has(address):
                 assert await store.get(address, verify=False) == whole
@@ -155,7 +156,7 @@ class ChunkStoreContract:
 
         async def read(address: Address) -> None:
             while not done.is_set():
-                await asyncio.sleep(0)  # a store in memory never waits by itself
+                await asyncio.sleep(0)  # the in-memory backend never yields by itself
                 with contextlib.suppress(ChunkNotFound):
                     assert await store.get(address, verify=False) == chunks[address]
 
@@ -167,7 +168,7 @@ class ChunkStoreContract:
                 await asyncio.gather(*(store.delete(address) for address in chunks))
             done.set()
 
-    # -- several
+    # -- batches and listings
 
     async def test_many_are_put_read_and_deleted_in_the_order_asked(self, store: ChunkStore) -> None:
         chunks = numbered(40)
@@ -211,7 +212,7 @@ class ChunkStoreContract:
             while page := await store.list(walked[-1][0] if walked else None, limit):
                 assert len(page) <= limit
                 walked += page
-                assert len(walked) <= len(expected), "the walk goes round"
+                assert len(walked) <= len(expected), "the listing repeats chunks"
             assert walked == expected
 
     async def test_a_list_may_start_after_a_chunk_that_is_not_there(self, store: ChunkStore) -> None:

@@ -1,4 +1,4 @@
-"""Chunks in a mounted folder keep the contract; `tests/process/test_object_storage.py` does the same with a service."""
+"""Run the chunk store contract on a file:// location. `tests/process/test_object_storage.py` runs it on S3."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

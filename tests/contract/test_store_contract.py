@@ -1,4 +1,4 @@
-"""Both stores keep the contract; and for each promise, a store that breaks it fails the contract's test."""
+"""The local and in-memory backends pass the contract, and a backend that breaks any one guarantee fails it."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence

@@ -1,4 +1,4 @@
-"""A catalog, and a log of entries to apply it from."""
+"""Fixtures: a catalog, and a log of entries to apply to it."""
 
 from contextlib import closing
 

@@ -1,6 +1,4 @@
-"""Commands as an honest proposer would draft them. Older releases run this, too
-(`tests/released/database_workload.py`).
-"""
+"""Builders for valid log commands. This also runs under older releases (`tests/released/database_workload.py`)."""
 
 from random import Random
 

@@ -1,4 +1,4 @@
-"""Runs of entries: one transaction each, the same rows however they are split, and a halt at what cannot be read."""
+"""Applying log entries: the rows do not depend on transaction boundaries, and an unreadable entry halts the node."""
 
 import threading
 
@@ -52,7 +52,7 @@ def test_applied_entries_are_skipped(ledger, drafts):
 def test_a_catalog_that_is_reopened_between_runs_of_entries_is_as_after_one_run(ledger, drafts, tmp_path):
     entries = busy_log(ledger, drafts)
     ledger.applier.apply(entries)
-    path = tmp_path / "in parts"
+    path = tmp_path / "split"
     for stop in (7, 8, 30, len(entries)):
         applier = Applier(path)
         applier.apply(entries[applier.applied_index : stop])
@@ -196,7 +196,7 @@ def test_closing_waits_for_the_entries_being_applied(tmp_path):
         applier.apply([LogEntry(2, 1, NOOP)])
 
 
-def test_buckets_with_changed_references_are_reported_once(ledger, drafts):
+def test_partitions_with_changed_references_are_reported_once(ledger, drafts):
     ledger.applier.take_touched()
     upload, page = drafts.bytes(), drafts.page(1, 3)
     ledger.apply(drafts.refer(upload, page))

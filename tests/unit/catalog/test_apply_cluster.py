@@ -1,4 +1,4 @@
-"""The cluster, its members and its settings: who may come, who must go, what may be set."""
+"""Cluster commands: creation, members, settings, feature levels, secret epochs and snapshots."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def test_the_founder_is_the_first_member(empty, drafts):
     assert member.addresses == ("127.0.0.1:3000",)
 
 
-def test_before_the_founding_other_commands_are_refused(empty, drafts):
+def test_other_commands_are_refused_until_the_cluster_is_created(empty, drafts):
     upload = drafts.bytes()
     for command in (
         drafts.commit("key"),
@@ -106,7 +106,7 @@ def test_a_setting_applies_from_its_entry_on(ledger, drafts):
     assert ledger.reader.cluster().settings["history_versions"] == 10, "what was never set has its default"
 
 
-def test_the_wanted_copies_are_part_of_the_layout(ledger, drafts):
+def test_the_target_number_of_copies_is_part_of_the_layout(ledger, drafts):
     changes = ledger.changes(drafts.set_setting("copies", 2))
     assert changes == (SettingChanged("copies", 2), MembersChanged(2, b""))
     layout = ledger.reader.layout()
@@ -153,7 +153,7 @@ def test_changing_the_copies_on_vaults_changes_the_layout(raised, drafts):
     assert raised.apply(PlaceOnVaults(drafts.bytes(), 99)).reason == "invalid"
 
 
-def test_a_node_can_say_that_it_comes_and_goes(raised, drafts):
+def test_a_node_can_be_marked_as_intermittent(raised, drafts):
     node = raised.reader.layout().members[0].node
     for away_ms in (1000, 2000, 0):
         assert len(raised.changes(SetPresence(drafts.bytes(), node.digest, away_ms))) == 1
@@ -265,7 +265,7 @@ def test_a_dropped_snapshot_refers_to_nothing(begun, drafts):
         {"founder": 0},
     ],
 )
-def test_a_cluster_with_invalid_settings_or_a_vault_as_founder_is_not_founded(empty, drafts, wrong):
+def test_a_cluster_with_invalid_settings_or_a_vault_as_founder_is_not_created(empty, drafts, wrong):
     wrong = {"founder": drafts.member(role="vault")} if "founder" in wrong else wrong
     assert empty.apply(drafts.found(**wrong)).reason == "invalid"
     assert empty.reader.cluster() is None

@@ -1,4 +1,4 @@
-"""Refusals read alike everywhere."""
+"""Refusals, change notifications, and the stored outcomes that make commands idempotent."""
 
 import pytest
 

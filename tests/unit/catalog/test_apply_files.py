@@ -1,4 +1,4 @@
-"""Keys and versions: what each command makes of them, and when it is refused."""
+"""File commands: their effect on keys and versions, and when they are refused."""
 
 import pytest
 

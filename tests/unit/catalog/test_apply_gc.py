@@ -1,4 +1,4 @@
-"""Verdicts: who gets one, what ends it, and what is told of them."""
+"""Deletion records: which chunks get one, when it is dropped, and how they are listed."""
 
 import pytest
 
@@ -23,13 +23,13 @@ def test_an_unreferenced_chunk_is_condemned_and_its_reference_row_removed(ledger
     assert (counts.condemned, counts.condemned_bytes) == (1, 4_112)
 
 
-def test_a_reference_in_the_same_group_of_entries_prevents_the_verdict(ledger, drafts):
+def test_a_reference_in_the_same_group_of_entries_prevents_condemning(ledger, drafts):
     page = drafts.page()
     entries = [ledger.entry(drafts.commit("key", [page])), ledger.entry(drafts.condemn(page.addresses))]
     assert [applied.outcome.reason for applied in ledger.applier.apply(entries)] == ["", "referenced"]
 
 
-def test_verdicts_are_listed_entry_by_entry_in_log_order(ledger, drafts):
+def test_deletion_records_are_listed_entry_by_entry_in_log_order(ledger, drafts):
     addresses = sorted(drafts.addresses(3))
     first = ledger.apply(drafts.condemn(*addresses[:2])).revision
     second = ledger.apply(drafts.condemn(addresses[2])).revision
@@ -38,7 +38,7 @@ def test_verdicts_are_listed_entry_by_entry_in_log_order(ledger, drafts):
     assert ledger.reader.verdict(second) == Verdict(second, ())
 
 
-def test_without_verdicts_the_index_of_the_last_one_is_returned(ledger, drafts):
+def test_without_deletion_records_the_index_of_the_last_one_is_returned(ledger, drafts):
     page = drafts.page()
     index = ledger.apply(drafts.condemn(page.addresses)).revision
     ledger.apply(drafts.commit("key", [page], as_of=index))
@@ -70,7 +70,7 @@ def test_invalid_deletion_commands_are_refused(ledger, drafts, addresses, sizes)
 ID, OTHER = b"g" * 16, b"h" * 16
 
 
-def test_generations_are_numbered_without_gaps_and_each_holds_deletions(ledger, drafts):
+def test_generations_are_numbered_without_gaps_and_each_pauses_gc(ledger, drafts):
     assert ledger.reader.generation() == GenerationFacts(0, b"", held=False)
     assert ledger.apply(BeginGeneration(drafts.bytes(), 1, b"short")).reason == "invalid"
     assert ledger.apply(BeginGeneration(drafts.bytes(), 2, ID)).reason == "generation"

@@ -1,4 +1,4 @@
-"""Random commands against a catalog that is nothing but dictionaries."""
+"""Apply random commands, and compare the catalog with a model made of dictionaries."""
 
 import shutil
 import tempfile
@@ -225,7 +225,7 @@ class CatalogMachine(RuleBasedStateMachine):
         assert {change.key for change in changes if isinstance(change, KeyChanged)} == changed
 
     def as_of(self, late: bool) -> int:
-        """What a store names: the newest verdict that it knows, or an older one."""
+        """Return an upload's `as_of`: the newest deletion record that it knows, or an older one."""
         return self.applier.condemned_at if not late else self.applier.condemned_at // 2
 
     @rule(upload=some_id, number=st.integers(1, 3), chunks=some_chunks, late=st.booleans())
@@ -261,7 +261,7 @@ class CatalogMachine(RuleBasedStateMachine):
     )
     def commit(self, key, version_id, pages, page_count, expects, source, exact, late):
         given = [page(number, chunks) for number, chunks in pages]
-        if exact:  # a store that does it right, else most would be refused
+        if exact:  # a correct upload; otherwise most would be refused
             given = [page(number, chunks) for number, (_, chunks) in enumerate(pages, 1)]
             version_id, page_count = self.fresh(), len(pages)
         current = self.model.current(key)

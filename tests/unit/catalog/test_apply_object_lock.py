@@ -1,4 +1,4 @@
-"""Locked versions outlast everything that deletes others, and removals of keys that do not exist."""
+"""Object Lock protects a version from every kind of deletion; tombstones can be added for missing keys."""
 
 import pytest
 
@@ -55,7 +55,7 @@ def test_a_lock_is_only_made_longer_unless_its_mode_allows_more(locking, drafts)
     assert locking.reader.lock(1) == ("compliance", 2 * DAY_MS, True)
 
 
-def test_who_may_bypass_a_governance_lock_deletes_the_version_in_one_step(locking, drafts):
+def test_bypassing_a_governance_lock_deletes_the_version_in_one_step(locking, drafts):
     for locked in (lock(drafts, "governance", 9, hold=1), lock(drafts, "compliance", 9, hold=0, bypass=True)):
         assert locking.apply(locked).reason == ""
         before = locking.reader.lock(1)

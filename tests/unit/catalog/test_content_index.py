@@ -1,4 +1,4 @@
-"""The table that finds versions by their content, in its batches and in catalogs of older programs."""
+"""The index that finds versions by content: its batching, and catalogs from older releases."""
 
 import itertools
 import random

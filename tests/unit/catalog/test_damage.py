@@ -1,4 +1,4 @@
-"""Whatever happens to a node's databases on disk: what is read is what was written, or FileDamaged is raised."""
+"""Whatever damages a node's databases on disk, a read either returns what was written or raises FileDamaged."""
 
 import itertools
 import shutil

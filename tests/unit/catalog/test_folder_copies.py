@@ -1,4 +1,4 @@
-"""The number of copies that each chunk needs, after anything that a log can say."""
+"""The target number of copies of each chunk is correct after any sequence of commands."""
 
 from contextlib import closing
 from random import Random
@@ -51,7 +51,7 @@ def test_the_nearest_folder_counts(chosen, drafts):
     assert chosen.reader.copies_for(asked[:3]) == [2, 2, 2]
 
 
-def test_parts_of_an_upload_have_the_number_of_their_bucket(chosen, drafts):
+def test_multipart_upload_parts_use_the_copies_of_their_bucket(chosen, drafts):
     part, others = "‛uploads/a~1f/00001", ["‛uploads/a~b~1f/00001", "‛uploads/~events/a"]
     assert chosen.apply(drafts.commit(part, [drafts.page(1, 2)])).reason == ""
     assert chosen.apply(SetCopies(drafts.bytes(), "a", 2)).reason == ""
@@ -60,7 +60,7 @@ def test_parts_of_an_upload_have_the_number_of_their_bucket(chosen, drafts):
     assert sorted(told(chosen).values()) == [2, 2], "also of those that were there before"
 
 
-def test_below_its_level_a_number_is_refused_and_that_of_a_store_ignored(ledger, drafts):
+def test_below_the_feature_level_set_copies_is_refused_and_upload_copies_are_ignored(ledger, drafts):
     assert ledger.apply(SetCopies(drafts.bytes(), "a", 2)).reason == "level"
     assert ledger.apply(Recount(drafts.bytes())).reason == "level"
     refer = drafts.refer(b"u" * 16)
@@ -113,8 +113,8 @@ def test_each_chunk_needs_the_largest_number_of_its_references(chosen, drafts, m
     assert not left & {"page_copies", "chunk_copies", "recount"}
 
 
-def test_a_store_of_more_copies_counts_only_those_that_are_newer_than_all_verdicts(chosen, drafts):
-    """An older verdict may have ended with a store of a single copy, and other holders still carry it out."""
+def test_an_upload_with_more_copies_counts_only_those_newer_than_all_deletion_records(chosen, drafts):
+    """An upload with one copy may have dropped an older deletion record that other holders still apply."""
     chosen.apply(SetCopies(drafts.bytes(), "a", 1))
     shared = drafts.addresses(1)
     assert chosen.apply(drafts.commit("a/1", [drafts.page(1, shared)])).reason == ""
@@ -125,7 +125,7 @@ def test_a_store_of_more_copies_counts_only_those_that_are_newer_than_all_verdic
     assert chosen.apply(drafts.commit("b/1", [drafts.page(1, shared)], as_of=verdict)).reason == ""
 
 
-def test_the_audit_looks_again_where_a_number_has_changed(chosen, drafts):
+def test_the_audit_rechecks_partitions_whose_number_of_copies_changed(chosen, drafts):
     page = drafts.page(1, 3)
     chosen.apply(drafts.commit("a/1", [page]))
     chosen.applier.take_touched()

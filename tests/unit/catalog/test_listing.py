@@ -1,4 +1,4 @@
-"""One level of a listing, compared with a walk over all keys."""
+"""Listings with a delimiter, compared with a scan of all keys."""
 
 import pytest
 from hypothesis import given, settings

@@ -1,4 +1,4 @@
-"""The log on disk: what is saved is there, what replaces replaces, and a crash leaves a whole log."""
+"""The Raft log on disk: saving, replacing, compacting and reading entries, and its durability."""
 
 import errno
 import os
@@ -127,7 +127,7 @@ def test_a_compacted_log_knows_its_first_index_and_its_configuration(path):
     assert log.size_bytes == sum(entry.size_bytes for entry in everything(log, 8))
     assert log.read(6, 9, 10**9) == [], "the first one was deleted"
     for applied in (5, 12):  # the catalog is behind what was deleted, or ahead of the log
-        with pytest.raises(StoreError, match="not as it was left"):
+        with pytest.raises(StoreError, match="were lost or replaced"):
             log.load(applied)
     log.close()
 
@@ -178,7 +178,7 @@ def test_a_log_starts_after_an_installed_snapshot(log, held, keeps_tail, kept):
 def test_a_missing_row_is_detected(log, path):
     log.save(None, entries(1, 5))
     page_checksums.connect(path, mode="rw").execute('DELETE FROM entry WHERE "index" = 3')
-    with pytest.raises(FileDamaged, match="lacks entry 3"):
+    with pytest.raises(FileDamaged, match="entry 3 is missing"):
         log.read(1, 5, 10**9)
 
 
@@ -196,7 +196,7 @@ def test_the_founder_is_the_voter_before_the_first_entry(path):
     log.close()
 
 
-def test_a_log_with_entries_is_not_founded(log):
+def test_a_cluster_is_not_created_on_a_log_with_entries(log):
     log.save(None, entries(1, 1))
     with pytest.raises(StoreError, match="already"):
         log.found(FOUNDING)
@@ -245,7 +245,7 @@ def test_closing_twice_is_harmless(path):
         log.read(1, 2, 3)
 
 
-def test_a_log_opens_although_the_note_of_its_end_has_a_bad_sector(path, monkeypatch):
+def test_a_log_opens_although_its_end_marker_has_a_bad_sector(path, monkeypatch):
     log = LogStore(path)
     log.save(HardState(1, None), entries(1, 3))
     log.close()

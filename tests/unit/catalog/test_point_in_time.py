@@ -1,4 +1,4 @@
-"""The state of all keys at an earlier moment, compared with a log that is read from its beginning."""
+"""Queries at an earlier point in time, compared with a replay of the log."""
 
 import pytest
 from hypothesis import given, settings
@@ -50,7 +50,7 @@ def facts(versions):
     return [(version.key, version.number, version.size) for version in versions]
 
 
-def test_pages_of_a_moment_are_the_state_that_the_log_had_made(story):
+def test_a_listing_at_a_point_in_time_matches_the_replayed_log(story):
     @settings(max_examples=150, deadline=None)
     @given(at_ms=moments, prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))
     def check(at_ms, prefix, limit):
@@ -70,7 +70,7 @@ def test_pages_of_a_moment_are_the_state_that_the_log_had_made(story):
     check()
 
 
-def test_a_level_of_a_moment_has_the_folders_that_had_files_then(story):
+def test_a_delimited_listing_at_a_point_in_time_has_the_folders_that_had_files_then(story):
     @settings(max_examples=150, deadline=None)
     @given(at_ms=moments, prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))
     def check(at_ms, prefix, limit):
@@ -115,7 +115,7 @@ def test_folders_are_as_large_as_all_files_in_them(story, monkeypatch):
     check()
 
 
-def test_changes_between_two_moments_are_the_difference_of_their_states(story):
+def test_changes_between_two_points_in_time_are_the_difference_of_their_listings(story):
     @settings(max_examples=150, deadline=None)
     @given(both=st.tuples(moments, moments), to_now=st.booleans(), prefix=prefixes, limit=st.sampled_from([1, 3, 1000]))
     def check(both, to_now, prefix, limit):

@@ -1,4 +1,4 @@
-"""Questions: sorted and paged listings, history, content, and readers beside a writer."""
+"""Catalog queries: sorted and paged listings, history, content, and readers that run concurrently with a writer."""
 
 import apsw
 import pytest
@@ -65,7 +65,7 @@ def test_versions_after_a_number_are_listed_in_the_order_of_the_log(ledger, draf
     assert keys(ledger.reader.stored_after(1, 2)) == ["a", "b"]
 
 
-def test_entries_of_folders_and_parts_of_uploads_are_no_files(ledger, drafts):
+def test_folder_entries_and_multipart_upload_parts_do_not_count_as_files(ledger, drafts):
     folders = [drafts.commit(key, size=0) for key in ("‛folder", "a/‛folder", "a/b/‛folder")]
     parts = [drafts.commit(f"‛uploads/bucket~1/{number:05}", size=100) for number in range(3)]
     ledger.results(drafts.commit("a/x", size=7), drafts.commit("‛folder~", size=8), *folders, *parts)
@@ -84,7 +84,7 @@ def test_folders_are_counted_without_reading_all_keys_also_in_the_catalog_of_an_
     assert ledger.reader.counts().files == 1
 
 
-def test_the_pages_of_a_large_file_can_be_read_in_parts(ledger, drafts):
+def test_the_pages_of_a_large_file_can_be_read_a_few_at_a_time(ledger, drafts):
     upload = drafts.bytes()
     pages = [drafts.page(number) for number in range(1, 8)]
     ledger.results(*(drafts.refer(upload, page) for page in pages))
@@ -242,7 +242,7 @@ def test_a_check_finds_a_row_changed_outside_the_catalog(ledger, drafts):
     other = apsw.Connection(str(ledger.path))
     other.execute("UPDATE version SET size = size + 1")
     other.close()
-    with pytest.raises(StoreError, match="does not hold what its digest says"):
+    with pytest.raises(StoreError, match="does not match its digest"):
         ledger.reader.check()
 
 
@@ -264,7 +264,7 @@ def test_pending_deletions_are_unreferenced_and_condemned_chunks(ledger, drafts)
     assert ledger.reader.pending(index) == Pending(1, 4_112, 70, 0, 0)
 
 
-def test_a_limited_number_of_verdicts_is_forgotten_at_once(ledger, drafts):
+def test_one_entry_drops_a_limited_number_of_deletion_records(ledger, drafts):
     indexes = [ledger.apply(drafts.condemn(*drafts.addresses(CONDEMN_CHUNKS_MAX))).revision for _ in range(6)]
     assert ledger.reader.forgettable(indexes[0] - 1) == 0
     assert ledger.reader.forgettable(indexes[0]) == indexes[0]

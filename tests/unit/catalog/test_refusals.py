@@ -1,6 +1,6 @@
-"""What a catalog refuses although each value in it is valid: the last command of each list, which changes nothing.
+"""Commands that the catalog refuses because of its state. In each list the last one is refused and changes nothing.
 
-More of them are in `tests/vectors/catalog.json`.
+More cases are in `tests/vectors/catalog.json`.
 """
 
 import pytest
@@ -37,9 +37,9 @@ FILES = {
     ),
     "a page comes again with other contents": ("page_differs", [uploaded, d.refer(upload, d.page(1))]),
     "a version differs from its page": ("page_differs", [uploaded, d.commit(KEY, [d.page(1)], version_id=upload)]),
-    "a store becomes two versions": ("committed", [version, d.commit("other", version_id=upload, id=d.bytes())]),
+    "an upload becomes two versions": ("committed", [version, d.commit("other", version_id=upload, id=d.bytes())]),
     "a page comes after the version": ("committed", [version, d.refer(upload)]),
-    "a store is abandoned after its version": ("committed", [version, d.abandon(upload)]),
+    "an upload is abandoned after its version": ("committed", [version, d.abandon(upload)]),
     "a version that is not there is copied": ("source", [stored, d.commit("copy", source_key=KEY, source_version=7)]),
     "a removal is copied": ("source", [stored, d.remove(KEY), d.commit("copy", source_key=KEY, source_version=2)]),
     "an older version is moved": (
@@ -52,7 +52,7 @@ FILES = {
     "the holders answered before a page was condemned": ("condemned", [condemned, d.refer(upload, one, as_of=1)]),
     "the holders answered before any known verdict": ("stale", [condemned, d.forget(2), d.refer(upload, two, as_of=1)]),
     "the holders answer from the future": ("invalid", [d.refer(upload, one, as_of=2)]),
-    "the id of a store has another length": ("invalid", [d.refer(b"short")]),
+    "the id of an upload has another length": ("invalid", [d.refer(b"short")]),
     "a page is given twice": ("invalid", [d.commit(KEY, [one, one])]),
 }
 
@@ -118,7 +118,7 @@ REFUSED = FILES | MEMBERS | RECOVERY
 
 
 @pytest.mark.parametrize("case", REFUSED)
-def test_it_is_refused_that(ledger, case):
+def test_a_conflicting_command_is_refused(ledger, case):
     reason, (*before, refused) = REFUSED[case]
     for command in before:
         assert ledger.apply(command).reason == "", command
@@ -137,5 +137,5 @@ def test_it_is_refused_that(ledger, case):
         [d.admit(ann), d.set_member(founder, state="removed")],
     ],
 )
-def test_what_looks_like_that_is_not_refused(ledger, commands):
+def test_a_similar_but_valid_command_is_not_refused(ledger, commands):
     assert [ledger.apply(command).reason for command in commands] == [""] * len(commands)

@@ -1,4 +1,4 @@
-"""The tables are what the digest needs them to be: strict, without hidden columns, sorted by bytes."""
+"""The catalog's tables meet the digest's requirements: strict types, no hidden columns, sorted by bytes."""
 
 import re
 from collections import Counter

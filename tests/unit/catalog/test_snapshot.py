@@ -1,4 +1,4 @@
-"""A snapshot is a whole catalog in a file: everything travels, nothing half is installed, nobody has to restart."""
+"""Catalog snapshots contain all rows, install atomically, and need no restart of readers or the applier."""
 
 import shutil
 import signal
@@ -71,7 +71,7 @@ def test_a_snapshot_names_its_log_index_and_has_every_row(busy, tmp_path):
     assert check_snapshot(tmp_path / "snapshot") == snapshot_facts(tmp_path / "snapshot") == facts
 
 
-def test_a_snapshot_written_during_stores_is_consistent(busy, drafts, tmp_path):
+def test_a_snapshot_written_during_uploads_is_consistent(busy, drafts, tmp_path):
     stop = threading.Event()
 
     def store():
@@ -101,7 +101,7 @@ def test_an_installed_snapshot_fills_an_empty_catalog_and_applying_continues(bus
     check_snapshot(tmp_path / "other.sqlite")
 
 
-def test_readers_and_the_applier_use_an_installed_snapshot_at_once(busy, drafts, snapshot, tmp_path):
+def test_readers_and_the_applier_use_an_installed_snapshot_immediately(busy, drafts, snapshot, tmp_path):
     path = tmp_path / "behind.sqlite"
     behind, reader = Applier(path), CatalogReader(path)
     behind.apply(busy.entries[:5])
@@ -126,7 +126,7 @@ def test_readers_and_the_applier_use_an_installed_snapshot_at_once(busy, drafts,
 
 def test_an_older_snapshot_is_refused_and_changes_nothing(busy, snapshot):
     before = rows_of(busy.path)
-    with pytest.raises(StoreError, match="is applied here"):
+    with pytest.raises(StoreError, match="is already applied"):
         busy.applier.install(snapshot)
     assert rows_of(busy.path) == before
 

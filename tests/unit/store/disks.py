@@ -1,4 +1,4 @@
-"""A disk that is full or fails, and where chunks are on it."""
+"""Test helpers: a disk that is full or fails on demand, and the path of a chunk's file."""
 
 import os
 from pathlib import Path

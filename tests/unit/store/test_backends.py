@@ -1,4 +1,4 @@
-"""From a place to its store."""
+"""Opening a chunk store by path or URL."""
 
 import pytest
 
@@ -26,7 +26,7 @@ async def test_chunks_can_be_kept_in_memory(tmp_path):
 
 @pytest.mark.parametrize("place", ["s3://bucket/x", "file://host/x", "http://x", "://x"])
 async def test_an_unknown_kind_of_store_is_a_configuration_error(place):
-    with pytest.raises(ConfigError, match="no store knows"):
+    with pytest.raises(ConfigError, match="unsupported chunk store"):
         await open_store(place)
 
 

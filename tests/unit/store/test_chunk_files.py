@@ -1,4 +1,4 @@
-"""The file store as the event loop sees it: it never holds the loop up. The rest is in `tests/contract`."""
+"""Chunks stored as one file each: damage, full disks, deferred fsync and counting. See also `tests/contract`."""
 
 import asyncio
 import errno
@@ -82,7 +82,7 @@ def files(tmp_path):
     assert list((tmp_path / "tmp").iterdir()) == [], "no call leaves a temporary file"
 
 
-def test_a_chunk_is_a_file_named_by_its_address_in_its_bucket(files, tmp_path):
+def test_a_chunk_is_a_file_named_by_its_address_in_its_partition(files, tmp_path):
     files.put(TEA, b"tea", True)
     path = file_of(tmp_path, TEA)
     assert path.read_bytes() == b"tea"
@@ -160,7 +160,7 @@ def test_a_damaged_chunk_can_be_quarantined(damaged, tmp_path):
 
 
 @pytest.mark.parametrize("damaged", ["empty", "larger than any chunk", *KINDS], indirect=True)
-def test_a_listing_shows_what_can_be_no_chunk(damaged):
+def test_a_listing_includes_entries_that_cannot_be_valid_chunks(damaged):
     sizes = dict(damaged.page(None, 10))
     assert sizes[TEA] == 0 or sizes[TEA] > SEALED_BYTES_MAX
 
@@ -220,7 +220,7 @@ def test_a_failed_put_leaves_no_file_and_later_puts_succeed(tmp_path, kind, numb
     assert files.put(TEA, b"tea", True) is True
 
 
-def test_a_damaged_copy_is_kept_if_there_is_no_room_for_a_new_one(tmp_path):
+def test_a_damaged_copy_is_kept_if_there_is_no_space_for_a_new_one(tmp_path):
     disk = FailingDisk(errno.ENOSPC, "write", armed=False)
     files = opened(tmp_path, disk=disk)
     files.put(TEA, b"mud", False)
@@ -241,7 +241,7 @@ def filled_to(monkeypatch: pytest.MonkeyPatch, free_bytes: int, *, inodes: int =
 def test_a_disk_at_its_reserve_refuses_chunks_and_still_deletes(files, monkeypatch):
     files.put(MILK, b"milk", True)
     filled_to(monkeypatch, 64 * MIB + 2)
-    with pytest.raises(StoreFull, match="free space or add a node"):
+    with pytest.raises(StoreFull, match="free up space or add a node"):
         files.put(TEA, b"tea", True)
     assert files.usage().free_bytes == 2
     assert files.put(MILK, b"milk", True) is False, "what is here needs no room"

@@ -1,4 +1,4 @@
-"""One file that a power cut has damaged costs its own chunk: the node starts, reads, counts and deletes all others."""
+"""A damaged file loses only its own chunks: the node still starts, and reads, counts and deletes all others."""
 
 import contextlib
 import errno
@@ -115,7 +115,7 @@ async def test_another_users_file_stays_and_its_chunks_are_stored_again(tmp_path
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_bucket_that_is_no_folder_any_more_costs_only_its_own_chunks(tmp_path, kind):
+async def test_a_partition_that_is_no_longer_a_directory_loses_only_its_own_chunks(tmp_path, kind):
     await (await filled(tmp_path)).close()
     bucket = file_of(tmp_path, TEA).parent
     bucket.rename(tmp_path / "aside")
@@ -127,7 +127,7 @@ async def test_a_bucket_that_is_no_folder_any_more_costs_only_its_own_chunks(tmp
     await store.close()
 
 
-async def test_a_damaged_bucket_costs_only_its_own_chunks(tmp_path, monkeypatch):
+async def test_a_damaged_partition_loses_only_its_own_chunks(tmp_path, monkeypatch):
     await filled(tmp_path)
     damage(monkeypatch, file_of(tmp_path, TEA).parent, file_of(tmp_path, TEA))
     store = await FileChunkStore.open(tmp_path, packed_bytes=FILES)
@@ -137,7 +137,7 @@ async def test_a_damaged_bucket_costs_only_its_own_chunks(tmp_path, monkeypatch)
 
 
 @pytest.mark.parametrize("number", [errno.EPERM, errno.EIO])
-async def test_a_file_that_cannot_be_deleted_does_not_keep_others(tmp_path, number):
+async def test_an_undeletable_file_does_not_block_other_deletions(tmp_path, number):
     disk = StickyDisk(number)
     store = await filled(tmp_path, disk=disk)
     disk.path = str(file_of(tmp_path, TEA))
@@ -147,7 +147,7 @@ async def test_a_file_that_cannot_be_deleted_does_not_keep_others(tmp_path, numb
     await store.close()
 
 
-async def test_a_vault_frees_the_space_of_all_others_after_their_hold(tmp_path):
+async def test_an_undeletable_file_does_not_stop_a_vault_from_freeing_other_chunks(tmp_path):
     disk, clock = StickyDisk(errno.EPERM), ManualClock()
     index = HeldIndex(tmp_path / HELD_NAME)
     index.set_hold(10.0)
@@ -198,7 +198,7 @@ async def test_of_two_copies_in_packs_the_intact_one_is_kept(tmp_path, damaged):
 
 
 @pytest.mark.parametrize("calls", [1, math.inf])
-async def test_while_its_disk_is_away_a_node_does_not_know_its_chunks(tmp_path, monkeypatch, calls):
+async def test_an_offline_disk_is_an_error_and_not_missing_chunks(tmp_path, monkeypatch, calls):
     store = await filled(tmp_path)
     for ask in (
         lambda: store.has(TEA),
@@ -216,7 +216,7 @@ async def test_while_its_disk_is_away_a_node_does_not_know_its_chunks(tmp_path, 
 
 @pytest.mark.parametrize("packed_bytes", [FILES, 100])
 @pytest.mark.parametrize("calls", [1, math.inf])
-async def test_a_disk_that_was_away_has_all_its_chunks(tmp_path, monkeypatch, packed_bytes, calls):
+async def test_a_disk_that_was_offline_has_all_its_chunks(tmp_path, monkeypatch, packed_bytes, calls):
     store = await filled(tmp_path, packed_bytes=packed_bytes)
     for change in (lambda: store.quarantine(TEA), store.recount):
         with monkeypatch.context() as hiccup:
@@ -228,7 +228,7 @@ async def test_a_disk_that_was_away_has_all_its_chunks(tmp_path, monkeypatch, pa
     await store.close()
 
 
-async def test_the_log_says_once_why_no_space_is_given_back(tmp_path, monkeypatch, caplog):
+async def test_a_compaction_failure_is_logged_once(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(local_backend, "RETRY_S", 0.0)
     disk = StickyDisk(errno.ENOSPC)
     store = await filled(tmp_path, packed_bytes=100, disk=disk)
@@ -239,7 +239,7 @@ async def test_the_log_says_once_why_no_space_is_given_back(tmp_path, monkeypatc
     assert len([each for each in caplog.records if each.levelno >= logging.WARNING]) == 1
 
 
-async def test_a_pack_that_cannot_be_deleted_keeps_no_other_from_giving_its_space_back(tmp_path, monkeypatch):
+async def test_an_undeletable_pack_does_not_block_compaction_of_others(tmp_path, monkeypatch):
     monkeypatch.setattr(FileChunkStore, "compact_soon", lambda store: None)
     for address, chunk in CHUNKS.items():  # in a pack each
         store = await FileChunkStore.open(tmp_path)
@@ -276,7 +276,7 @@ async def test_a_node_starts_with_a_damaged_file_beside_its_chunks(tmp_path, mon
         await store.close()
 
 
-async def test_files_of_the_past_are_read_from_a_damaged_vault(tmp_path, monkeypatch):
+async def test_the_vault_reader_reads_a_damaged_vault(tmp_path, monkeypatch):
     root = b"dfsN1" + b"the root of a catalog snapshot"
     store = await filled(tmp_path)
     await store.put(Address.of(root), root)

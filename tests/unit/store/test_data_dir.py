@@ -1,4 +1,4 @@
-"""A node's folder: made in two phases, never taken for empty, never shared, its secrets never overwritten."""
+"""The data directory: two-phase creation, the marker, the lock, and secrets that are never overwritten."""
 
 import errno
 import os
@@ -49,12 +49,12 @@ def everything_in(path: Path) -> dict[str, bytes | None]:
     [
         ("not empty", {"holiday.jpg": b"precious"}),
         ("not empty", {"log.sqlite": b"the votes", "chunks/0": b"a node's, without its marker"}),
-        ("node's folder already", {"marker": MARKER.encode()}),
+        ("already a data directory", {"marker": MARKER.encode()}),
         (r"holiday\.jpg", {"unfinished": b"", "holiday.jpg": b"precious"}),
         ("is a file", None),
     ],
 )
-def test_a_folder_that_is_in_use_for_something_is_not_taken_for_a_new_one(tmp_path, path, words, before):
+def test_a_node_is_not_created_in_a_directory_that_is_already_used(tmp_path, path, words, before):
     for name, content in (before or {}).items():
         (path / name).parent.mkdir(parents=True, exist_ok=True)
         (path / name).write_bytes(content)
@@ -71,7 +71,7 @@ def test_a_folder_that_is_in_use_for_something_is_not_taken_for_a_new_one(tmp_pa
     [
         ("not mounted", shutil.rmtree),
         (r"not mounted.*dfs-core init.*dfs-core join", lambda made: [shutil.rmtree(made), made.mkdir()]),
-        (r"cut off.*dfs-core join", lambda made: [shutil.rmtree(made), DataFolder.create(made).close()]),
+        (r"interrupted.*dfs-core join", lambda made: [shutil.rmtree(made), DataFolder.create(made).close()]),
         ("marker is damaged", lambda made: (made / "marker").write_bytes(b"")),
         # Its copy does not replace it.
         ("upgrade dfs", lambda made: [DataFolder.open(made).close(), (made / "marker").write_bytes(b"dfsF9 new form")]),
@@ -79,7 +79,7 @@ def test_a_folder_that_is_in_use_for_something_is_not_taken_for_a_new_one(tmp_pa
         ("secrets is missing", lambda made: (made / "secrets").rmdir()),
     ],
 )
-def test_a_folder_that_lacks_something_is_refused_and_unchanged(tmp_path, made, words, spoil):
+def test_an_incomplete_data_dir_is_refused_and_unchanged(tmp_path, made, words, spoil):
     spoil(made)
     there = everything_in(tmp_path)
     for _ in range(2):  # it is not locked afterwards
@@ -88,7 +88,7 @@ def test_a_folder_that_lacks_something_is_refused_and_unchanged(tmp_path, made, 
     assert everything_in(tmp_path) == there
 
 
-def test_a_folder_is_committed_once_and_locked_until_then(path):
+def test_a_data_dir_is_committed_once_and_locked_until_then(path):
     with DataFolder.create(path) as folder:
         with pytest.raises(ValueError, match="not finished"):
             _ = folder.marker
@@ -99,7 +99,7 @@ def test_a_folder_is_committed_once_and_locked_until_then(path):
             folder.commit(MARKER)
 
 
-def test_only_the_owner_can_access_a_new_folder(made):
+def test_only_the_owner_can_access_a_new_data_dir(made):
     assert mode(made) == 0o700
     for entry in made.rglob("*"):
         assert mode(entry) == (0o700 if entry.is_dir() else 0o600), entry
@@ -239,7 +239,7 @@ def test_a_damaged_marker_is_replaced_by_the_copy_of_the_first_start(made, damag
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_what_is_no_file_any_more_counts_as_missing(made, kind):
+def test_an_entry_that_is_no_longer_a_regular_file_counts_as_missing(made, kind):
     DataFolder.open(made).close()
     (made / "packs").mkdir()
     names = ("state.sqlite", "log.sqlite-wal", "log.end", "state.copy", "chunks.count", "reserve", "packs/deleted")
@@ -258,7 +258,7 @@ def test_what_is_no_file_any_more_counts_as_missing(made, kind):
     assert [name for name in names if os.path.lexists(made / name)] == []
 
 
-def test_a_database_with_a_wrong_size_gets_its_own_again(made):
+def test_a_database_with_a_corrupt_file_size_is_truncated_to_its_real_size(made):
     for pages in (b"log" * 50_000, b"catalog"):
         (made / "log.sqlite").write_bytes(pages)
         lengthen(made / "log.sqlite")
@@ -274,7 +274,7 @@ def test_opening_deletes_temporary_files_only(made):
     assert {path.parent.name for path in made.glob("*/left")} == {"quarantine", "chunks"}
 
 
-def test_a_folder_in_use_is_refused_and_the_process_is_named(made):
+def test_a_locked_data_dir_is_refused_and_the_process_is_named(made):
     with DataFolder.open(made), pytest.raises(StoreError, match=f"in use by the process {os.getpid()}: stop it"):
         DataFolder.open(made)
 
@@ -322,17 +322,17 @@ def test_a_secret_that_others_can_access_is_refused_with_the_chmod_command(made,
 
 
 @pytest.mark.parametrize("name", ["../marker", "a/b", "", ".hidden", "x\0"])
-def test_a_secrets_name_cannot_leave_its_folder(made, name):
+def test_a_secrets_name_cannot_escape_its_directory(made, name):
     with DataFolder.open(made) as folder:
-        with pytest.raises(ValueError, match="not a secret's name"):
+        with pytest.raises(ValueError, match="invalid secret name"):
             folder.write_secret("identity", name, b"x")
-        with pytest.raises(ValueError, match="not a secret's name"):
+        with pytest.raises(ValueError, match="invalid secret name"):
             folder.read_secret("identity", name)
 
 
 @pytest.mark.parametrize("name", ["marker", "node.lock", "state.sqlite", "identity", "../x"])
-def test_the_folders_own_files_cannot_be_written_as_documents(made, name):
-    with DataFolder.open(made) as folder, pytest.raises(ValueError, match="not a document's name"):
+def test_reserved_file_names_cannot_be_written_as_documents(made, name):
+    with DataFolder.open(made) as folder, pytest.raises(ValueError, match="invalid document name"):
         folder.replace_document(name, b"x")
 
 

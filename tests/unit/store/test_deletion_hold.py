@@ -1,4 +1,4 @@
-"""What a vault is ordered to delete stays for its hold, whatever happens meanwhile, and then goes."""
+"""A vault keeps deleted chunks for the whole deletion hold, whatever happens, and frees them afterwards."""
 
 import asyncio
 import math
@@ -81,7 +81,7 @@ async def test_a_deleted_chunk_is_gone_for_the_cluster_and_stays_for_the_hold(va
     assert (await store.usage()).held_chunks == 0
 
 
-async def test_storing_a_held_chunk_takes_it_back_and_the_next_order_begins_a_full_hold(vault, store):
+async def test_storing_a_held_chunk_cancels_its_hold_and_the_next_deletion_starts_a_full_one(vault, store):
     await store.put(TEA, b"tea")
     await store.delete(TEA)
     await vault.run(store, HOLD_S - 1)
@@ -95,7 +95,7 @@ async def test_storing_a_held_chunk_takes_it_back_and_the_next_order_begins_a_fu
     assert await vault.run(store, 1) == 1
 
 
-async def test_a_full_vault_refuses_the_new_and_keeps_what_it_holds(vault, store):
+async def test_a_full_vault_refuses_new_chunks_and_keeps_held_ones(vault, store):
     old = b"o" * 60
     await store.put(Address.of(old), old)
     await store.delete(Address.of(old))
@@ -106,7 +106,7 @@ async def test_a_full_vault_refuses_the_new_and_keeps_what_it_holds(vault, store
     assert await store.put(Address.of(old), old), "taking back needs no space"
 
 
-async def test_without_refusing_the_new_a_full_vault_loses_the_past(vault, store):
+async def test_a_full_vault_that_accepted_new_chunks_would_lose_held_ones(vault, store):
     old, new = b"o" * 60, b"n" * 60
     await store.put(Address.of(old), old)
     await store.delete(Address.of(old))
@@ -274,9 +274,7 @@ async def test_false_snapshots_do_not_push_out_a_true_one(vault, store):
     assert len(read_roots(vault.folder / HELD_NAME)) == 100, "an entry lives as long as its chunk"
 
 
-async def test_a_root_that_is_older_than_the_index_is_noted_when_it_is_read_unless_the_disk_is_full(
-    vault, store, monkeypatch
-):
+async def test_a_root_older_than_the_index_is_recorded_on_read_unless_the_disk_is_full(vault, store, monkeypatch):
     await vault.chunks.put(Address.of(ROOT), ROOT)
     with monkeypatch.context() as no_room:
         no_room.setattr(store.index, "add_root", full)
@@ -286,7 +284,7 @@ async def test_a_root_that_is_older_than_the_index_is_noted_when_it_is_read_unle
     assert [root.address for root in read_roots(vault.folder / HELD_NAME)] == [Address.of(ROOT)]
 
 
-async def test_a_lost_index_begins_the_hold_anew(vault):
+async def test_a_lost_index_restarts_the_hold(vault):
     store = vault.start()
     await store.put(TEA, b"tea")
     await store.delete(TEA)
@@ -350,7 +348,7 @@ async def test_a_date_that_the_wall_clock_showed_twice_means_the_last_time(vault
     assert store.index.up_at(0) == 0
 
 
-async def test_a_vaults_folder_gives_held_chunks_and_the_arrivals_of_snapshots(tmp_path):
+async def test_the_vault_reader_finds_held_chunks_and_snapshot_arrivals(tmp_path):
     clock = ManualClock()
     index = HeldIndex(tmp_path / HELD_NAME)
     index.set_hold(HOLD_S)

@@ -1,4 +1,4 @@
-"""The durable steps, and foreign errors as ours."""
+"""Durable file operations, and the file that reserves disk space."""
 
 import errno
 import os
@@ -53,7 +53,7 @@ def test_a_failed_write_leaves_no_file_and_no_open_descriptor(tmp_path):
     assert len(list(Path("/dev/fd").iterdir())) <= before  # files of other tests may be closed meanwhile
 
 
-def test_a_folder_is_created_once_and_its_parent_synced_each_time(tmp_path):
+def test_a_directory_is_created_once_and_its_parent_fsynced_each_time(tmp_path):
     disk, folder = RecordingDisk(), tmp_path / "f"
     disk.ensure_folder(str(folder))
     disk.ensure_folder(str(folder))
@@ -77,7 +77,7 @@ def free(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return left
 
 
-def test_the_reserve_is_allocated_once_and_anew_if_a_crash_left_it_short(tmp_path):
+def test_the_reserve_is_allocated_once_and_again_if_a_crash_left_it_short(tmp_path):
     (tmp_path / RESERVE_NAME).write_bytes(b"short")
     kept = DiskReserve(tmp_path, SIZE)
     assert kept.adjust()

@@ -1,8 +1,8 @@
-"""A crash at any step of storing chunks as files loses nothing that was answered and leaves no part of a chunk.
+"""A crash at any step of storing chunks as files loses no acknowledged chunk and leaves no partial one.
 
-Every prefix of the recorded steps, and of each every subset that a file system may have lost, is put on disk and
-opened. Then each safeguard is taken away in turn, and a state that breaks a promise must be found: else the safeguard,
-or this test, would be for nothing.
+The steps are recorded. For each prefix of them, and each subset that a file system may have lost, the resulting state
+is written to disk and opened. Then each safeguard is removed in turn, and some state must break a guarantee; otherwise
+either the safeguard or this test would be useless.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,4 +1,4 @@
-"""What a node remembers: boots that never repeat, invitations that expire by up-time, the newest addresses."""
+"""A node's local state: incarnations, invitations, address records, the resync queue, and the backup file."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -27,7 +27,7 @@ def state(path):
     state.close()
 
 
-def test_a_damaged_name_of_a_column_is_damage(path):
+def test_a_corrupt_column_name_is_reported_as_damage(path):
     """Read without checksums, since an older release writes none."""
     NodeState(path).close()
     data = path.read_bytes()
@@ -78,7 +78,7 @@ def test_invitations_expire_on_a_node_that_is_killed_again_and_again(state):
 
 def test_running_time_cannot_be_reduced(state):
     for elapsed_s in (-1.0, float("nan")):
-        with pytest.raises(ValueError, match="backwards"):
+        with pytest.raises(ValueError, match="negative"):
             state.pass_time(elapsed_s)
 
 

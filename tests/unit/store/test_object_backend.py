@@ -1,4 +1,4 @@
-"""Chunks in object storage: whose they are, what counts as missing, and what a crash or an outage leaves."""
+"""Chunks in object storage: ownership, what counts as missing, and recovery from crashes and outages."""
 
 import asyncio
 import json
@@ -77,7 +77,7 @@ async def test_a_second_node_is_refused_and_the_owner_is_named(left, tmp_path):
     assert (left / OWNER_NAME).exists()
 
 
-async def test_the_owner_says_its_cluster_from_its_next_start_on(mounted, tmp_path):
+async def test_the_owner_file_gets_the_cluster_id_at_the_next_start(mounted, tmp_path):
     address = f"file://{mounted}"
     for cluster in ("", "ef" * 32, ""):  # of an older release, of this one, and after going back
         store = await opened(address, tmp_path, cluster=cluster)
@@ -85,7 +85,7 @@ async def test_the_owner_says_its_cluster_from_its_next_start_on(mounted, tmp_pa
     assert json.loads((mounted / OWNER_NAME).read_text()) == {"format": 1, "node": NODE, "cluster": "ef" * 32}
 
 
-def test_a_failed_creation_of_a_node_releases_its_place(mounted):
+def test_a_failed_creation_of_a_node_releases_its_claim(mounted):
     place = f"file://{mounted}"
     with pytest.raises(ValueError, match="no node"), claimed_objects(place, NODE):
         assert (mounted / OWNER_NAME).exists()
@@ -99,7 +99,7 @@ def test_a_failed_creation_of_a_node_releases_its_place(mounted):
 
 
 @pytest.mark.parametrize("text", ["", "{}", "[]", '{"format": 1}', "\xff", f'{{"format": 2, "node": "{NODE}"}}'])
-def test_a_place_with_a_damaged_or_newer_owner_file_is_refused(mounted, text):
+def test_a_location_with_a_damaged_or_newer_owner_file_is_refused(mounted, text):
     (mounted / OWNER_NAME).write_text(text, encoding="latin-1")
     with pytest.raises(StoreError, match="upgrade dfs" if "2" in text else "damaged"):
         claim(ObjectPlace.parse(f"file://{mounted}"), NODE)
@@ -172,7 +172,7 @@ async def test_a_lost_index_is_rebuilt_from_a_listing(left, tmp_path):
     await store.close()
 
 
-async def test_after_a_lost_answer_the_service_is_asked_about_the_chunk(mounted, tmp_path, monkeypatch):
+async def test_after_a_lost_response_the_chunk_is_checked_with_the_service(mounted, tmp_path, monkeypatch):
     store = await opened(f"file://{mounted}", tmp_path)
     await store.put(MILK, b"milk")
     with monkeypatch.context() as patch:
@@ -190,7 +190,7 @@ async def test_after_a_lost_answer_the_service_is_asked_about_the_chunk(mounted,
 
 
 @pytest.mark.parametrize("left", [b"", b"t"])
-async def test_a_part_that_a_power_cut_left_is_no_copy(mounted, tmp_path, monkeypatch, left):
+async def test_a_partial_object_left_by_a_power_cut_does_not_count_as_a_copy(mounted, tmp_path, monkeypatch, left):
     """Release 0.2.0 gave files their names before they were synced."""
     store = await opened(f"file://{mounted}", tmp_path)
     with monkeypatch.context() as patch:
@@ -266,7 +266,7 @@ async def test_a_copy_with_a_bad_sector_is_moved_to_quarantine_and_replaced(stor
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "nothing"])
-async def test_a_copy_that_is_no_file_any_more_is_missing_and_replaced(store, mounted, kind):
+async def test_a_copy_that_is_no_longer_a_regular_file_is_missing_and_replaced(store, mounted, kind):
     for address, data in ((TEA, b"tea"), (MILK, b"milk")):
         await store.put(address, data)
         file_of(mounted, address).unlink()
@@ -293,7 +293,7 @@ async def test_one_damaged_file_on_a_mounted_disk_keeps_no_other_from_being_used
 
 
 @pytest.mark.parametrize("calls", [1, math.inf])
-async def test_a_vault_knows_its_chunks_after_its_disk_was_away(store, mounted, monkeypatch, calls):
+async def test_a_vault_knows_its_chunks_after_its_disk_was_offline(store, mounted, monkeypatch, calls):
     await store.put(TEA, b"tea")
     await store.put(MILK, b"milk")
     asked = [lambda: store.get(TEA), store.recount, lambda: store.quarantine(TEA)]
@@ -322,7 +322,7 @@ async def test_a_disk_that_other_programs_have_filled_takes_no_chunks(store, mon
     disk = SimpleNamespace(f_frsize=1, f_blocks=GIB, f_bavail=RESERVE_BYTES_MIN + 3, f_files=0, f_favail=0)
     monkeypatch.setattr(os, "statvfs", lambda path: disk)
     assert (await store.usage()).free_bytes == 3
-    with pytest.raises(StoreFull, match="free space or add a node"):
+    with pytest.raises(StoreFull, match="free up space or add a node"):
         await store.put(MILK, b"milk")
     disk.f_bavail += 1
     assert await store.put(MILK, b"milk")
@@ -345,7 +345,7 @@ async def test_a_missing_folder_is_refused(tmp_path):
         await open_objects(f"file://{tmp_path}/absent", index=tmp_path / "i", node=NODE, capacity_bytes=GIB)
 
 
-async def test_a_place_without_an_owner_file_is_refused(left, tmp_path):
+async def test_a_location_without_an_owner_file_is_refused(left, tmp_path):
     shutil.rmtree(left)
     left.mkdir()
     place = ObjectPlace.parse(f"file://{left}")

@@ -1,4 +1,4 @@
-"""Chunks in a service that speaks S3: what others refuse, slow lines, and advice that names the cause."""
+"""Chunks in an S3 service: unsupported requests, slow networks, and error advice that names the cause."""
 
 import asyncio
 import threading
@@ -51,7 +51,7 @@ async def test_a_service_without_conditional_requests_can_be_used(service, tmp_p
     await store.close()
 
 
-async def test_a_conflict_is_an_error_of_the_store_unless_the_object_exists(service, tmp_path):
+async def test_a_conflict_raises_store_error_unless_the_object_exists(service, tmp_path):
     """Azure answers so for a container that is being deleted. Not tried in Azure."""
     store = await opened(service.address, tmp_path)
     objects = ServiceObjects(ObjectPlace.parse(service.address))
@@ -81,7 +81,7 @@ async def test_a_slow_upload_succeeds_and_delays_no_other_request(service, tmp_p
     await store.close()
 
 
-async def test_fewer_uploads_run_at_once_on_a_slow_line(service, tmp_path, monkeypatch):
+async def test_fewer_uploads_run_concurrently_on_a_slow_network(service, tmp_path, monkeypatch):
     monkeypatch.setattr(objects, "SLOW_S", 0.05)
     store = await opened(service.address, tmp_path)
 

@@ -1,4 +1,4 @@
-"""Addresses of object storage, and credentials for them."""
+"""Object storage URLs and their credentials."""
 
 import pytest
 
@@ -95,6 +95,6 @@ def test_azure_needs_a_key_or_token_and_never_asks_the_machine_for_one():
 def test_a_malformed_credentials_file_is_named_but_not_quoted(tmp_path):
     path = tmp_path / "credentials"
     path.write_text(f"{SECRET}\n")
-    with pytest.raises(ConfigError, match="credentials is not a file") as raised:
+    with pytest.raises(ConfigError, match="credentials is not a valid") as raised:
         service_options(ObjectPlace.parse("s3://photos"), {"AWS_SHARED_CREDENTIALS_FILE": str(path)})
     assert SECRET not in str(raised.value)

@@ -1,4 +1,4 @@
-"""Chunks in packs: damage of any byte, full and failing disks, giving space back, and the way to older releases."""
+"""Chunks in packs: damage to any byte, full and failing disks, compaction, and downgrading."""
 
 import errno
 import os
@@ -91,7 +91,7 @@ async def test_a_damaged_byte_loses_at_most_its_own_chunk(tmp_path, with_index):
         shutil.rmtree(folder)
 
 
-async def test_a_damaged_or_cut_off_index_is_made_anew(tmp_path):
+async def test_a_damaged_or_truncated_index_is_rebuilt(tmp_path):
     await (await filled(tmp_path)).close()
     (index,) = files_in(tmp_path, ".index")
     data = index.read_bytes()
@@ -121,7 +121,7 @@ async def test_packs_with_a_wrong_size_lose_nothing(tmp_path, monkeypatch, endin
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_pack_that_is_no_file_any_more_costs_its_own_chunks(tmp_path, kind):
+async def test_a_pack_that_is_no_longer_a_regular_file_loses_only_its_own_chunks(tmp_path, kind):
     for group in ((TEA, MILK), (HONEY, SUGAR)):
         store = await FileChunkStore.open(tmp_path)
         await store.put_many([(address, CHUNKS[address]) for address in group])
@@ -133,7 +133,7 @@ async def test_a_pack_that_is_no_file_any_more_costs_its_own_chunks(tmp_path, ki
     await store.close()
 
 
-async def test_a_list_of_deletions_with_a_wrong_size_is_read_and_goes_on(tmp_path):
+async def test_a_list_of_deletions_with_a_corrupt_size_is_still_read_and_extended(tmp_path):
     store = await filled(tmp_path)
     await store.delete(TEA)
     await store.close()
@@ -249,7 +249,7 @@ async def test_a_full_disk_refuses_new_chunks_loses_none_and_deletes(tmp_path):
 
 
 @pytest.mark.parametrize("size", [8, PACKED_BYTES_MAX + 1])
-async def test_a_store_that_is_full_gives_the_space_of_deleted_chunks_back(tmp_path, monkeypatch, size):
+async def test_a_full_chunk_store_reclaims_the_space_of_deleted_chunks(tmp_path, monkeypatch, size):
     monkeypatch.setattr(packs, "PACK_BYTES", 1)
     store = await filled(tmp_path)  # a full pack
     await store.delete(TEA)
@@ -263,7 +263,7 @@ async def test_a_store_that_is_full_gives_the_space_of_deleted_chunks_back(tmp_p
     await store.close()
 
 
-async def test_a_few_deleted_chunks_give_their_space_back_once_it_is_worth_something(tmp_path, monkeypatch):
+async def test_a_few_deleted_chunks_are_reclaimed_once_space_is_low(tmp_path, monkeypatch):
     monkeypatch.setattr(packs, "PACK_BYTES", 4 * MIB)
     contents = [os.urandom(256 * KIB) for _ in range(128)]
     addresses = [*map(Address.of, contents)]
@@ -281,7 +281,7 @@ async def test_a_few_deleted_chunks_give_their_space_back_once_it_is_worth_somet
     assert on_disk() > 32 * MIB, "there is plenty of room"
     store.set_capacity((await store.usage()).stored_bytes + 12 * MIB)
     monkeypatch.undo()  # from here on, compaction begins by itself
-    await store.usage()  # as for every heartbeat
+    await store.usage()  # as each heartbeat does
     await until(lambda: on_disk() < 31 * MIB)
     assert await store.which(addresses) == [at % 8 > 0 for at in range(128)]
     await store.close()
@@ -337,7 +337,7 @@ async def test_after_a_failed_sync_nothing_is_added_to_that_pack(tmp_path):
     assert await intact(tmp_path) == {TEA, MILK}
 
 
-async def test_after_a_lack_of_open_files_the_space_of_deleted_chunks_is_given_back(tmp_path, monkeypatch):
+async def test_compaction_resumes_after_running_out_of_file_descriptors(tmp_path, monkeypatch):
     await (await filled(tmp_path)).close()
     store = await FileChunkStore.open(tmp_path)
     await store.delete_many([TEA, MILK])
@@ -359,7 +359,7 @@ def small_packs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("small_packs")
 @pytest.mark.parametrize("seed", range(4))
-async def test_a_store_is_what_was_put_and_not_deleted_whatever_happens(tmp_path, seed):
+async def test_after_any_sequence_exactly_the_undeleted_chunks_are_stored(tmp_path, seed):
     """Random changes, with clean and sudden ends of the process in between, and chunks on both sides of the limit."""
     dice = random.Random(seed)
     made = [dice.randbytes(dice.choice([0, 1, 50, 199, 200, 201, 400])) for _ in range(150)]
@@ -417,7 +417,7 @@ async def test_readers_find_chunks_while_they_are_moved(tmp_path):
     await store.close()
 
 
-async def test_of_many_chunks_no_more_bytes_are_read_than_wanted(tmp_path):
+async def test_get_many_reads_no_more_bytes_than_its_limit(tmp_path):
     chunks = {Address.of(chunk): chunk for chunk in (b"a" * 30, b"b" * 50, b"c" * 20)}
     store = await FileChunkStore.open(tmp_path)
     await store.put_many(list(chunks.items()))

@@ -1,7 +1,7 @@
-"""A crash at any step of storing, deleting and moving chunks in packs breaks no promise; without any safeguard it does.
+"""A crash at any step of storing, deleting or moving packed chunks is safe, and each safeguard is needed for that.
 
-The method is that of `test_files_crash`. Packs and their list of deletions are made so small that each story comes to
-their ends.
+The method is the same as in `test_files_crash`. Packs and their list of deletions are made so small that each scenario
+fills them.
 """
 
 from collections.abc import Callable, Iterator
@@ -102,7 +102,7 @@ async def test_a_crash_at_any_step_breaks_no_promise(tmp_path, story):
     assert await breaches(tmp_path, story, RecordingDisk(), PACKED_BYTES_MAX) == []
 
 
-async def test_the_first_pack_of_an_older_folder(tmp_path):
+async def test_a_crash_while_writing_the_first_pack_of_an_older_data_dir_is_safe(tmp_path):
     assert await breaches(tmp_path, put_together, RecordingDisk(), PACKED_BYTES_MAX, before_bytes=-1) == []
 
 
