@@ -1,1 +1,1 @@
-"""The `dfs-core` command."""
+"""The `dfs-core` command line interface."""

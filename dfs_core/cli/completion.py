@@ -1,7 +1,8 @@
-"""`dfs-core completion`, and what shells ask for while somebody types: verbs, options, keys and names of nodes.
+"""`dfs-core completion` and the backend of shell completion for commands, options, keys and node names.
 
-A script in the shell runs `dfs-core` with the line so far in its environment, and gets one candidate a line. Keys and
-nodes come from the running node, within a second; without one there are none. Keys are offered one folder at a time.
+The shell script runs `dfs-core` with the partial command line in an environment variable, and reads one candidate per
+line. Keys and node names are queried from the running node with a timeout of one second; without a node, none are
+offered. Keys are offered one folder level at a time.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
 SHELL, LINE, BREAKS = "_DFS_CORE_COMPLETE", "_DFS_CORE_LINE", "_DFS_CORE_BREAKS"  # variables that the scripts set
 
-_ASK_S = 1.0
+_QUERY_TIMEOUT_S = 1.0
 _KEYS_MAX = 1000
 
 _SPECIAL = frozenset(" \t\n\"'`$\\!*?[](){}<>|&;#~^")  # to be escaped outside of quotes
@@ -88,71 +89,76 @@ SCRIPTS: Mapping[str, str] = {"bash": _BASH, "zsh": _ZSH, "fish": _FISH}
 @click.command()
 @click.argument("shell", type=click.Choice(list(SCRIPTS)))
 def completion(shell: str) -> int:
-    """Print a script for your shell: Tab then completes verbs, options, files, keys and names of nodes.
+    """Print a shell script that enables Tab completion of commands, options, files, keys and node names.
 
     \b
     bash:  echo 'eval "$(dfs-core completion bash)"' >> ~/.bashrc
     zsh:   echo 'eval "$(dfs-core completion zsh)"' >> ~/.zshrc  # below 'compinit'
     fish:  dfs-core completion fish > ~/.config/fish/completions/dfs-core.fish
 
-    It works in shells that are started after this. Keys and nodes come from the node that the command would use; an
-    option such as --data-dir counts if it stands before them.
+    Completion then works in new shells. Keys and node names come from the node that the command would use. An option
+    such as --data-dir is taken into account if it comes before the word being completed.
     """
     out(SCRIPTS[shell], end="")
     return 0
 
 
-# -- answering the scripts
+# -- requests from the shell scripts
 
 
 class Typed(NamedTuple):
-    """A command line up to the cursor. `cut`: how much of `word` bash does not replace, since it takes '=' and ':' for
-    the end of a word.
+    """A partial command line, split into words up to the cursor.
+
+    `cut` is the number of leading characters of `word` that bash will not replace, because it treats '=' and ':' as
+    word boundaries.
     """
 
-    words: tuple[str, ...]  # complete ones
-    word: str  # the last one, without quotes; empty at a new word
-    quote: str = ""  # the quote in which it ends
+    words: tuple[str, ...]  # the complete words
+    word: str  # the word being typed, without quotes; empty at the start of a word
+    quote: str = ""  # the quote character that is still open, if any
     cut: int = 0
 
 
 def read_line(line: str, breaks: str = "") -> Typed:
-    """Split a command line as a shell does, although its last word is not complete."""
+    """Split a partial command line into words as a shell does. `breaks` is bash's set of word-break characters."""
     words: list[str] = []
     word, quote, cut, inside, escaped = "", "", 0, False, False
-    for sign in line:
+    for char in line:
         if escaped:
-            word, escaped = word + sign, False
-        elif sign == "\\" and quote != "'":
+            word, escaped = word + char, False
+        elif char == "\\" and quote != "'":
             escaped = inside = True
         elif quote:
-            if sign == quote:
+            if char == quote:
                 quote = ""
             else:
-                word += sign
-        elif sign in "\"'":
-            quote, inside = sign, True
-        elif sign.isspace():
+                word += char
+        elif char in "\"'":
+            quote, inside = char, True
+        elif char.isspace():
             if inside:
                 words.append(word)
             word, cut, inside = "", 0, False
         else:
-            word, inside = word + sign, True
-            cut = len(word) if sign in breaks else cut
+            word, inside = word + char, True
+            cut = len(word) if char in breaks else cut
     return Typed(tuple(words), word, quote, cut)
 
 
-class _Answer(ShellComplete):
-    """Finds the candidates by click's rules."""
+class _Completer(ShellComplete):
+    """A minimal `ShellComplete` subclass, used only to find candidates with click's completion logic."""
 
     name, source_template = "dfs", ""
 
 
 def answer(command: click.Command) -> int:
-    """Print the candidates for the line in the environment, one a line: kind, value, and help."""
+    """Print the completion candidates for the command line that the shell script passed in the environment.
+
+    Each output line has a candidate's kind, value and help text, separated by tabs. Returns the exit code.
+    """
     shell, typed = os.environ[SHELL], read_line(os.environ.get(LINE, ""), os.environ.get(BREAKS, ""))
     try:
-        found = _Answer(command, {}, "dfs-core", SHELL).get_completions(list(typed.words[1:]), typed.word)
+        found = _Completer(command, {}, "dfs-core", SHELL).get_completions(list(typed.words[1:]), typed.word)
     except (click.ClickException, DfsError, OSError):
         return 0
     # click splits --option=VALUE and returns only the value.
@@ -169,46 +175,49 @@ def answer(command: click.Command) -> int:
 
 
 def _for_bash(value: str, typed: Typed) -> str:
-    """What bash puts in place of the word, with the quoting that the user has begun."""
+    """Return the text that bash should insert for the candidate `value`, escaped to suit the user's open quote."""
     value = value[typed.cut :]
     if typed.quote == "'":
         return value.replace("'", r"'\''")
     special = '\\"$`' if typed.quote else _SPECIAL
-    return "".join(f"\\{sign}" if sign in special else sign for sign in value)
+    return "".join(f"\\{char}" if char in special else char for char in value)
 
 
 # -- candidates from the running node
 
 
 def keys(ctx: click.Context, typed: str) -> list[CompletionItem[str]]:
-    """Keys and folders that begin with `typed`, one level at a time."""
+    """Return completion candidates for the keys and folders that begin with `typed`, one folder level at a time."""
 
-    async def ask(client: Client) -> list[str]:
+    async def query(client: Client) -> list[str]:
         page = await client.list_level(typed, limit=_KEYS_MAX)
         return sorted([*(entry.key for entry in page.entries), *page.folders])
 
-    return [CompletionItem(key) for key in _asked(ctx, ask)]
+    return [CompletionItem(key) for key in _query_node(ctx, query)]
 
 
 def nodes(ctx: click.Context, typed: str) -> list[CompletionItem[str]]:
-    """Names of nodes that begin with `typed`; ids if it is the beginning of some."""
+    """Return completion candidates for the node names that begin with `typed`, or for node ids if no name matches."""
 
-    async def ask(client: Client) -> list[tuple[str, str]]:
+    async def query(client: Client) -> list[tuple[str, str]]:
         return [(peer.name or peer.node[:12], peer.node) for peer in await client.peers()]
 
-    listed = _asked(ctx, ask)
+    listed = _query_node(ctx, query)
     named = [CompletionItem(name) for name, _ in listed if name.lower().startswith(typed.lower())]
     return named or [CompletionItem(node[:12]) for _, node in listed if node.startswith(typed.lower())]
 
 
-def _asked(ctx: click.Context, ask: Callable[[Client], Awaitable[list[Any]]]) -> list[Any]:
-    """The node's answer; empty if there is none within a second."""
+def _query_node(ctx: click.Context, query: Callable[[Client], Awaitable[list[Any]]]) -> list[Any]:
+    """Run `query` against the node and return its result, or [] if that fails or takes more than a second."""
 
-    async def conversation() -> list[Any]:
-        async with asyncio.timeout(_ASK_S), await connected(ctx.params.get("where") or Where(None, None)) as client:
-            return await ask(client)
+    async def run() -> list[Any]:
+        async with (
+            asyncio.timeout(_QUERY_TIMEOUT_S),
+            await connected(ctx.params.get("where") or Where(None, None)) as client,
+        ):
+            return await query(client)
 
     try:
-        return run_async(conversation())
+        return run_async(run())
     except (DfsError, OSError, TimeoutError):
         return []

@@ -1,6 +1,6 @@
-"""The `dfs-core` command and its table of verbs.
+"""The entry point of `dfs-core`, and its table of commands.
 
-The module of a verb is imported when the verb is called, so that `--version`, `--help` and short commands start
+A command's module is imported only when that command is run, so that `--version`, `--help` and short commands start
 quickly.
 """
 
@@ -21,77 +21,83 @@ if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 
-class Verb(NamedTuple):
-    """The module of a verb, its function, and its line in `dfs-core --help`."""
+class CommandEntry(NamedTuple):
+    """An entry of the command table: the command's module, its function's name, and its summary in `--help`."""
 
     module: str
     name: str
     help: str
 
 
-SECTIONS: dict[str, dict[str, Verb]] = {
+SECTIONS: dict[str, dict[str, CommandEntry]] = {
     "Files": {
-        "store": Verb("commands.store", "store", "Store files, folders or standard input."),
-        "retrieve": Verb("commands.retrieve", "retrieve", "Retrieve a stored file or folder."),
-        "sync": Verb("commands.sync", "sync", "Copy what changed in a folder to the store, or back."),
-        "folder": Verb("commands.folder", "folder", "Keep folders the same on your machines, by themselves."),
-        "queue": Verb("commands.queue", "queue", "List what could not be stored yet and is sent later."),
-        "check": Verb("commands.check", "check", "Compare a folder with the store."),
-        "cat": Verb("commands.retrieve", "cat", "Write a stored file to standard output."),
-        "ls": Verb("commands.keys", "ls", "List keys."),
-        "du": Verb("commands.du_diff", "du", "Show the largest folders."),
-        "diff": Verb("commands.du_diff", "diff", "List what changed in a folder."),
-        "stat": Verb("commands.keys", "stat", "Show the details of a key."),
-        "find": Verb("commands.keys", "find", "Find keys that contain a text."),
-        "history": Verb("commands.keys", "history", "List the stored versions of a key."),
-        "restore": Verb("commands.keys", "restore", "Restore an older version or a removed key."),
-        "rm": Verb("commands.keys", "rm", "Remove keys."),
-        "mv": Verb("commands.mv_cp", "mv", "Rename a key or a folder."),
-        "cp": Verb("commands.mv_cp", "cp", "Copy a key or a folder."),
-        "import": Verb("commands.import_s3", "import_command", "Copy the objects of another S3 service."),
-        "share": Verb("commands.share", "share", "Print a link to a file, for people without an access key."),
+        "store": CommandEntry("commands.store", "store", "Store files, directories or standard input."),
+        "retrieve": CommandEntry("commands.retrieve", "retrieve", "Retrieve a stored file or folder."),
+        "sync": CommandEntry("commands.sync", "sync", "Sync a local folder to or from the cluster."),
+        "folder": CommandEntry("commands.folder", "folder", "Keep folders in sync across your machines automatically."),
+        "queue": CommandEntry("commands.queue", "queue", "List uploads that are queued to be retried."),
+        "check": CommandEntry("commands.check", "check", "Compare a local directory with the stored files."),
+        "cat": CommandEntry("commands.retrieve", "cat", "Write a stored file to standard output."),
+        "ls": CommandEntry("commands.keys", "ls", "List keys."),
+        "du": CommandEntry("commands.du_diff", "du", "Show the largest folders."),
+        "diff": CommandEntry("commands.du_diff", "diff", "List what changed in a folder."),
+        "stat": CommandEntry("commands.keys", "stat", "Show the details of a key."),
+        "find": CommandEntry("commands.keys", "find", "Find keys that contain a string."),
+        "history": CommandEntry("commands.keys", "history", "List the stored versions of a key."),
+        "restore": CommandEntry("commands.keys", "restore", "Restore an older version or a removed key."),
+        "rm": CommandEntry("commands.keys", "rm", "Remove keys."),
+        "mv": CommandEntry("commands.mv_cp", "mv", "Rename a key or a folder."),
+        "cp": CommandEntry("commands.mv_cp", "cp", "Copy a key or a folder."),
+        "import": CommandEntry("commands.import_s3", "import_command", "Copy the objects of another S3 service."),
+        "share": CommandEntry("commands.share", "share", "Print a presigned URL for downloading a file."),
     },
     "Cluster": {
-        "status": Verb("commands.cluster", "status", "Show the state of a node and its cluster."),
-        "doctor": Verb("commands.doctor", "doctor", "Look for problems of this machine's node, and say what to do."),
-        "health": Verb("commands.maintenance", "health", "Show whether every file has enough copies."),
-        "peers": Verb("commands.cluster", "peers", "List the cluster's nodes as one node sees them."),
-        "invite": Verb("commands.cluster", "invite", "Print an invitation for one new node."),
-        "layout": Verb("commands.cluster", "layout", "Show what each node stores, or change its zone or capacity."),
-        "drain": Verb("commands.cluster", "drain", "Move all chunks off a node, so that it can be removed."),
-        "rename": Verb("commands.cluster", "rename", "Give a node another name."),
-        "remove": Verb("commands.cluster", "remove", "Remove a node from the cluster permanently."),
-        "copies": Verb("commands.copies", "copies", "Show how many copies files have, or choose it for a folder."),
-        "settings": Verb("commands.settings", "settings", "Show the cluster's settings, or change one."),
-        "alerts": Verb("commands.alerts", "alerts", "Choose who is told of problems, and list what was sent."),
-        "access": Verb("commands.access", "access", "Create, list and revoke access keys for object storage."),
-        "free": Verb("commands.free", "free", "Make room now, and see what that costs."),
-        "collect": Verb("commands.maintenance", "collect", "Free the space of deleted files now."),
-        "held": Verb("commands.held", "held", "Show or free what this machine's vault was ordered to delete."),
-        "scrub": Verb("commands.maintenance", "scrub", "Check all chunks of a node, or show the progress."),
-        "repair": Verb("commands.maintenance", "repair", "Start all waiting repairs now."),
-        "verify": Verb("commands.maintenance", "verify", "Check every copy of some keys."),
-        "lost": Verb("commands.maintenance", "lost", "List files with lost chunks; restore them or give them up."),
-        "workers": Verb("commands.maintenance", "workers", "Show or control a node's background work."),
-        "recovery": Verb(
+        "status": CommandEntry("commands.cluster", "status", "Show the state of a node and its cluster."),
+        "doctor": CommandEntry("commands.doctor", "doctor", "Diagnose this machine's node and suggest fixes."),
+        "health": CommandEntry("commands.maintenance", "health", "Show whether every file has enough copies."),
+        "peers": CommandEntry("commands.cluster", "peers", "List the cluster's nodes as one node sees them."),
+        "invite": CommandEntry("commands.cluster", "invite", "Print an invitation for one new node."),
+        "layout": CommandEntry(
+            "commands.cluster", "layout", "Show what each node stores, or change its zone or capacity."
+        ),
+        "drain": CommandEntry("commands.cluster", "drain", "Move all chunks off a node, so that it can be removed."),
+        "rename": CommandEntry("commands.cluster", "rename", "Rename a node."),
+        "remove": CommandEntry("commands.cluster", "remove", "Remove a node from the cluster permanently."),
+        "copies": CommandEntry("commands.copies", "copies", "Show or set the number of copies per folder."),
+        "settings": CommandEntry("commands.settings", "settings", "Show the cluster's settings, or change one."),
+        "alerts": CommandEntry("commands.alerts", "alerts", "Configure alerts, and list recent ones."),
+        "access": CommandEntry("commands.access", "access", "Create, list and revoke access keys for S3 clients."),
+        "free": CommandEntry("commands.free", "free", "Reclaim disk space now, after a preview."),
+        "collect": CommandEntry("commands.maintenance", "collect", "Run garbage collection now."),
+        "held": CommandEntry("commands.held", "held", "Show or free chunks under this vault's deletion hold."),
+        "scrub": CommandEntry("commands.maintenance", "scrub", "Check all chunks of a node, or show the progress."),
+        "repair": CommandEntry("commands.maintenance", "repair", "Start all pending repairs now."),
+        "verify": CommandEntry("commands.maintenance", "verify", "Check every copy of the given keys."),
+        "lost": CommandEntry(
+            "commands.maintenance", "lost", "List files with lost chunks; restore them or give them up."
+        ),
+        "workers": CommandEntry("commands.maintenance", "workers", "Show or control a node's background workers."),
+        "recovery": CommandEntry(
             "commands.recovery", "recovery", "Restore a lost cluster; print and check the recovery sheet."
         ),
-        "rotate": Verb("commands.recovery", "rotate", "Start using a new cluster secret."),
+        "rotate": CommandEntry("commands.recovery", "rotate", "Start using a new cluster secret."),
     },
     "Nodes": {
-        "init": Verb("commands.node", "init", "Create a cluster with this machine as its first node."),
-        "join": Verb("commands.node", "join", "Join a cluster with an invitation."),
-        "node": Verb("commands.node", "node", "Run this machine's node."),
-        "service": Verb("commands.service", "service_command", "Let the operating system run this machine's node."),
-        "downgrade": Verb("commands.node", "downgrade_command", "Prepare a node's data for dfs 0.2.0 or 0.1.0."),
-        "local": Verb("commands.local", "local", "Run a cluster of several nodes on this machine."),
-        "completion": Verb("completion", "completion", "Print a script with which your shell completes commands."),
-        "serve": Verb("commands.serve", "serve", "Serve the files to programs that speak S3."),
+        "init": CommandEntry("commands.node", "init", "Create a cluster with this machine as its first node."),
+        "join": CommandEntry("commands.node", "join", "Join a cluster with an invitation."),
+        "node": CommandEntry("commands.node", "node", "Run this machine's node."),
+        "service": CommandEntry("commands.service", "service_command", "Run this machine's node as a service."),
+        "downgrade": CommandEntry(
+            "commands.node", "downgrade_command", "Prepare a node's data for dfs 0.2.0 or 0.1.0."
+        ),
+        "local": CommandEntry("commands.local", "local", "Run a cluster of several nodes on this machine."),
+        "completion": CommandEntry("completion", "completion", "Print a shell completion script."),
+        "serve": CommandEntry("commands.serve", "serve", "Run the S3 gateway."),
     },
 }
-VERBS: dict[str, Verb] = {name: verb for section in SECTIONS.values() for name, verb in section.items()}
+VERBS: dict[str, CommandEntry] = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 ALIASES = {"put": "store", "get": "retrieve"}
-MEANT = {  # verbs of other programs → ours
+SUGGESTIONS = {  # command names from other programs → the command to suggest
     "add": "store",
     "add-node": "invite",
     "backup": "sync",
@@ -134,61 +140,66 @@ MEANT = {  # verbs of other programs → ours
 }
 
 
-class Verbs(click.Group):
-    """A group that imports the module of a verb only to run the verb or to show its help."""
+class LazyCommandGroup(click.Group):
+    """A click group that imports a command's module only when the command is run or its help is shown."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(VERBS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        verb = VERBS.get(ALIASES.get(cmd_name, cmd_name))
-        if verb is None:
+        entry = VERBS.get(ALIASES.get(cmd_name, cmd_name))
+        if entry is None:
             return None
-        command = getattr(importlib.import_module(f"dfs_core.cli.{verb.module}"), verb.name)
+        command = getattr(importlib.import_module(f"dfs_core.cli.{entry.module}"), entry.name)
         assert isinstance(command, click.Command)
         return command
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem[str]]:
-        """As click does it, but without importing the module of every verb."""
+        """Complete command names from the command table, without importing the module of every command."""
         from click.shell_completion import CompletionItem
 
         options = click.Command.shell_complete(self, ctx, incomplete)
-        verbs = [CompletionItem(name, help=verb.help) for name, verb in VERBS.items() if name.startswith(incomplete)]
-        return [*verbs, *options]
+        commands = [
+            CompletionItem(name, help=entry.help) for name, entry in VERBS.items() if name.startswith(incomplete)
+        ]
+        return [*commands, *options]
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click does it, but suggest a verb for an unknown word."""
+        """Resolve a command name. Raises UsageError if it is unknown, with a suggestion if a similar command exists."""
         word = args[0]
         if word in VERBS or word in ALIASES or word.startswith("-"):
             return super().resolve_command(ctx, args)
-        from difflib import get_close_matches  # only needed after a typing error
+        from difflib import get_close_matches  # only needed after a typo
 
-        near = [verb for verb in VERBS if verb != "downgrade"]  # who types 'upgrade' does not mean it
-        meant = MEANT.get(word) or next(iter(get_close_matches(word, near, 1)), "")
-        raise click.UsageError(f"unknown verb {word!r}" + (f"; did you mean 'dfs-core {meant}'?" if meant else ""), ctx)
+        candidates = [name for name in VERBS if name != "downgrade"]  # never suggest it for 'upgrade'
+        suggestion = SUGGESTIONS.get(word) or next(iter(get_close_matches(word, candidates, 1)), "")
+        raise click.UsageError(
+            f"unknown command {word!r}" + (f"; did you mean 'dfs-core {suggestion}'?" if suggestion else ""), ctx
+        )
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        for title, verbs in SECTIONS.items():
+        for title, commands in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(name, verb.help) for name, verb in verbs.items()])
+                formatter.write_dl([(name, entry.help) for name, entry in commands.items()])
         with formatter.section("Aliases"):
-            formatter.write_dl([(alias, f"the same as {verb}") for alias, verb in ALIASES.items()])
+            formatter.write_dl([(alias, f"the same as {name}") for alias, name in ALIASES.items()])
 
 
-@click.group(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
+@click.group(cls=LazyCommandGroup, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
 @click.version_option(dfs_core.__version__, prog_name="dfs-core", message="%(prog)s %(version)s")
 def dfs_core_command() -> None:
-    """Store files on several machines of your own, and retrieve them from any of them.
+    """Store files on several of your own machines, and retrieve them from any of them.
 
-    A verb uses this machine's own node ('dfs-core init' or 'join'), else the local cluster ('dfs-core local up').
-    --connect, --data-dir and --control choose another node. 'dfs-core VERB --help' describes a verb.
+    Commands use this machine's node ('dfs-core init' or 'join') or, if there is none, the local cluster ('dfs-core
+    local up'). --connect, --data-dir and --control select another node. Run 'dfs-core COMMAND --help' for details of a
+    command.
     """
 
 
-def _named_by(words: Sequence[str]) -> click.Context:
-    """The verb that these words begin with."""
+def _context_for(words: Sequence[str]) -> click.Context:
+    """Return a click context for the command or subcommand named at the start of `words`, for use in usage errors."""
     context = click.Context(dfs_core_command, info_name="dfs-core")
     for word in words:
         group = context.command
@@ -200,33 +211,33 @@ def _named_by(words: Sequence[str]) -> click.Context:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line and return its exit code. `arguments`: by default those of the process."""
+    """Run the command line and return its exit code. `arguments` defaults to the arguments of the process."""
     if arguments is None and "_DFS_CORE_COMPLETE" in os.environ:
-        from dfs_core.cli.completion import answer  # only loaded when somebody presses Tab
+        from dfs_core.cli.completion import answer  # only needed for Tab completion
 
         return run_command(lambda: answer(dfs_core_command))
     words = list(sys.argv[1:] if arguments is None else arguments)
 
-    noted: dict[str, Any] = {}
+    meta: dict[str, Any] = {}
 
     def command() -> object:
         # click's own main() turns a closed pipe into exit code 1.
-        nonlocal noted
+        nonlocal meta
         try:
             with dfs_core_command.make_context("dfs-core", words) as context:
-                noted = context.meta
+                meta = context.meta
                 return dfs_core_command.invoke(context)
-        except click.UsageError as error:  # click's parser does not say whose option lacks its value
-            error.ctx = error.ctx or _named_by(words)
-            if isinstance(error, click.NoSuchOption):  # which may be two letters of a longer word
+        except click.UsageError as error:  # click gives no context when an option lacks its value
+            error.ctx = error.ctx or _context_for(words)
+            if isinstance(error, click.NoSuchOption):  # the "option" may be the start of a file name
                 for file in [word for word in words if word.startswith("-") and os.path.lexists(word)][:1]:
-                    text = f"{error.message.rstrip('.')}; {file!r} is a file: write '--' before the names"
+                    text = f"{error.message.rstrip('.')}; {file!r} is a file: put '--' before the file names"
                     raise click.UsageError(text, error.ctx) from None
             raise
 
     code = run_command(command)
-    if code in WAITS and QUEUED_ARGUMENTS in noted:
+    if code in WAITS and QUEUED_ARGUMENTS in meta:
         from dfs_core.cli.commands.queue import enqueue  # most commands need no queue
 
-        return run_command(lambda: enqueue(words, noted[QUEUED_ARGUMENTS]))
+        return run_command(lambda: enqueue(words, meta[QUEUED_ARGUMENTS]))
     return code

@@ -1,4 +1,4 @@
-"""Options that several verbs share, and parsers for their values: sizes, durations, byte ranges, nodes."""
+"""Options that several commands share, and parsers for their values: sizes, durations, byte ranges and nodes."""
 
 from __future__ import annotations
 
@@ -24,8 +24,9 @@ _RANGE = r"([0-9]*)-([0-9]*)"
 
 
 class ByteRange(NamedTuple):
-    """The bytes from `start` up to `end`, exclusive (-1: to the end of the file); with `last`, the last so many
-    bytes.
+    """A byte range of a file, from `start` up to but excluding `end`.
+
+    An `end` of -1 means the end of the file. If `last` is not 0, the range is the file's last `last` bytes instead.
     """
 
     start: int = 0
@@ -34,7 +35,10 @@ class ByteRange(NamedTuple):
 
 
 def parse_range(text: str) -> ByteRange:
-    """ "A-B" includes both ends, "A-" reads to the end, "-N" the last N bytes, as in HTTP. InvalidInput."""
+    """Parse a byte range as in HTTP: "A-B" includes both ends, "A-" reads to the end, and "-N" is the last N bytes.
+
+    Raises InvalidInput if `text` is not such a range.
+    """
     match = re.fullmatch(_RANGE, text)
     if match and match[1] and match[2] and int(match[1]) <= int(match[2]):
         return ByteRange(int(match[1]), int(match[2]) + 1)
@@ -48,11 +52,13 @@ def parse_range(text: str) -> ByteRange:
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 
-class _Parsed(click.ParamType[Any]):
-    """An option whose value is read by one of the parsers here. InvalidInput becomes a usage error."""
+class _ParsedType(click.ParamType[Any]):
+    """A click parameter type that wraps a parser function, and turns its InvalidInput into a usage error."""
 
     def __init__(self, name: str, parse: Callable[[str], Any], *, completed: str = "") -> None:
-        """`completed`: what shells offer for it: file, keys or nodes."""
+        """`completed` selects what shell completion offers for the parameter: "file", "keys", "nodes", or "" for
+        nothing.
+        """
         self.name = name
         self._parse, self._completed = parse, completed
 
@@ -65,7 +71,7 @@ class _Parsed(click.ParamType[Any]):
             self.fail(str(error), param, ctx)
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem[Any]]:
-        from click.shell_completion import CompletionItem  # only loaded when somebody presses Tab
+        from click.shell_completion import CompletionItem  # only needed for Tab completion
 
         from dfs_core.cli import completion
 
@@ -75,7 +81,7 @@ class _Parsed(click.ParamType[Any]):
 
 
 class WholeNumber(click.IntRange):
-    """A whole number with bounds."""
+    """A click parameter type for an integer within bounds, shown as N in the help."""
 
     def get_metavar(self, param: click.Parameter, ctx: click.Context) -> str:
         return "N"
@@ -89,10 +95,10 @@ class WholeNumber(click.IntRange):
 
 
 def _capacity(text: str) -> int:
-    """As `parse_size`, but no mistyped 500 for 500G: a node with less than a MiB can store nothing."""
+    """Parse a node's capacity. Raises InvalidInput for a non-zero size below 1 MiB, such as 500 mistyped for 500G."""
     size = parse_size(text)
     if 0 < size < MIB:
-        raise InvalidInput(f"{text} is {size:,} bytes, too few for a node: write for example 500G")
+        raise InvalidInput(f"{text} is {size:,} bytes, too small for a node: write for example 500G")
     return size
 
 
@@ -102,33 +108,33 @@ def _key(text: str) -> str:
     return typed_key(text)
 
 
-def _place(text: str) -> str:
-    """As `given_path`, but keep a slash at the end, which means "into this folder"."""
+def _path_with_slash(text: str) -> str:
+    """Expand a leading '~' in a path, but keep a trailing slash, which means "into this directory"."""
     return text if not text.startswith("~") else f"{given_path(text)}{'/' if text.endswith('/') else ''}"
 
 
-PATH = _Parsed("path", given_path, completed="file")  # every option for a path uses one of these two
+PATH = _ParsedType("path", given_path, completed="file")  # every path option uses PATH or PLACE, which expand '~'
 
-PLACE = _Parsed("place", _place, completed="file")
+PLACE = _ParsedType("place", _path_with_slash, completed="file")
 
-CAPACITY = _Parsed("size", _capacity)
+CAPACITY = _ParsedType("size", _capacity)
 
-DURATION = _Parsed("duration", parse_duration)
+DURATION = _ParsedType("duration", parse_duration)
 
-ABSENCE = _Parsed("duration", lambda text: 0.0 if text == "no" else parse_duration(text))
+ABSENCE = _ParsedType("duration", lambda text: 0.0 if text == "no" else parse_duration(text))
 
-MOMENT = _Parsed("moment", parse_moment)
+MOMENT = _ParsedType("moment", parse_moment)
 
-RANGE = _Parsed("range", parse_range)
+RANGE = _ParsedType("range", parse_range)
 
-KEY = _Parsed("text", _key, completed="keys")
+KEY = _ParsedType("text", _key, completed="keys")
 
-NODE = _Parsed("text", str, completed="nodes")
+NODE = _ParsedType("text", str, completed="nodes")
 
-SYNCED = _Parsed("text", str, completed="file")
+SYNCED = _ParsedType("text", str, completed="file")
 
 
-def _note_queued(ctx: click.Context, param: click.Parameter, value: bool) -> bool:
+def _save_arguments_for_queue(ctx: click.Context, param: click.Parameter, value: bool) -> bool:
     if value:
         ctx.meta[QUEUED_ARGUMENTS] = ctx.params
     return value
@@ -137,20 +143,20 @@ def _note_queued(ctx: click.Context, param: click.Parameter, value: bool) -> boo
 queue_option = click.option(
     "--queue",
     is_flag=True,
-    callback=_note_queued,
-    help="If the cluster cannot be reached, send it later: see 'dfs-core queue'.",
+    callback=_save_arguments_for_queue,
+    help="If the cluster cannot be reached, queue the upload and retry later (see 'dfs-core queue').",
 )
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
 def node_options(command: Command, *, operators: bool = True) -> Command:
-    """Adds --data-dir, --control, --connect and --operator-dir, which the command gets as `where`.
+    """Add --data-dir, --control, --connect and --operator-dir to a command, which receives them as `where`.
 
-    Without `operators`, the help leaves out the last two: nodes refuse this command to operators.
+    If `operators` is False, the last two are hidden from the help, because nodes refuse that command to operators.
     """
 
-    def keep(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
+    def setter(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
         def callback(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
             where = ctx.params.setdefault("where", Where(None, None))
             setattr(where, name, value)
@@ -158,25 +164,25 @@ def node_options(command: Command, *, operators: bool = True) -> Command:
 
         return callback
 
-    connect = "A node on another machine, as an operator (over TLS); of several with commas, the first that answers."
+    connect = "Connect to a remote node as an operator (TLS). From a comma-separated list, use the first to respond."
     options: dict[str, tuple[str, click.ParamType[Any] | None, str]] = {  # name → metavar, type, help
-        "data_dir": ("DIR", PATH, "Data folder of the node."),
+        "data_dir": ("DIR", PATH, "Data directory of the node."),
         "control": ("SOCKET", PATH, "Control socket of the node."),
         "connect": ("HOST:PORT", None, connect),
-        "operator_dir": ("DIR", PATH, "Operator's folder, made by 'dfs-core join'."),
+        "operator_dir": ("DIR", PATH, "Directory with operator credentials, created by 'dfs-core join'."),
     }
     for name, (metavar, kind, text) in reversed(options.items()):
         flag = f"--{name.replace('_', '-')}"
         hidden = name in ("connect", "operator_dir") and not operators
         add = click.option(
-            flag, metavar=metavar, type=kind, expose_value=False, callback=keep(name), help=text, hidden=hidden
+            flag, metavar=metavar, type=kind, expose_value=False, callback=setter(name), help=text, hidden=hidden
         )
         command = add(command)
     return command
 
 
 def with_node(command: Callable[..., Awaitable[object]], *, operators: bool = True) -> Callable[..., object]:
-    """As `node_options`, but the command gets a client of the node as its first argument."""
+    """Add the options of `node_options` to an async command, and call it with a connected client as first argument."""
 
     @functools.wraps(command)
     def run(where: Where, **given: Any) -> object:
@@ -192,24 +198,27 @@ with_local_node = functools.partial(with_node, operators=False)
 
 at_option = click.option(
     "--at",
-    metavar="MOMENT",
+    metavar="TIME",
     type=MOMENT,
-    help="As it was then: '2026-12-01 18:00:00' (local time), 2026-12-01, or 2d for two days ago.",
+    help="Use the files as of this time: '2026-12-01 18:00:00' (local time), 2026-12-01, or 2d for two days ago.",
 )
 
 
-def links_option(verb: str = "store") -> Callable[[Command], Command]:
-    """Adds --links: whether a command stores or compares the file that a symbolic link leads to, or the link."""
+def links_option(action: str = "store") -> Callable[[Command], Command]:
+    """Return the --links option, which selects whether a command follows symlinks or handles them as symlinks.
+
+    `action` is the word that the help text uses for what the command does: "store" or "compare".
+    """
     return click.option(
         "--links",
         type=click.Choice(["follow", "keep"]),
         default="follow",
-        help=f"Symbolic links: {verb} the file that they lead to (default), or the link itself.",
+        help=f"For symlinks, {action} the target file (follow, the default) or the symlink itself (keep).",
     )
 
 
 def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds --exclude, --include and --exclude-caches, which the command gets as `excluded`."""
+    """Add --exclude, --include and --exclude-caches to a command, which receives them as `excluded`."""
     from dfs_core.client.excludes import Excluded  # most commands do not need it
 
     @functools.wraps(command)
@@ -219,16 +228,20 @@ def exclude_options(command: Callable[..., Any]) -> Callable[..., Any]:
         return command(*args, excluded=Excluded(tuple(excludes), exclude_caches, tuple(includes)), **others)
 
     patterns = click.option(
-        "--exclude", "excludes", metavar="PATTERN", multiple=True, help="Leave out, as in .gitignore; repeatable."
+        "--exclude",
+        "excludes",
+        metavar="PATTERN",
+        multiple=True,
+        help="Skip matching files (.gitignore syntax); repeatable.",
     )
     includes = click.option(
         "--include",
         "includes",
         metavar="PATTERN",
         multiple=True,
-        help="Store although it or its folder is excluded.",
+        help="Include matching files even if they or their directory are excluded.",
     )
-    caches = click.option("--exclude-caches", is_flag=True, help="Leave out folders with a CACHEDIR.TAG.")
+    caches = click.option("--exclude-caches", is_flag=True, help="Skip directories that contain a CACHEDIR.TAG.")
     return patterns(includes(caches(with_excluded)))
 
 
@@ -236,7 +249,7 @@ json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON."
 
 
 class Named(Protocol):
-    """Something about a node; `node` is its id in lower-case hex, `name` what people call it."""
+    """Any record that identifies a node: `node` is its id in lower-case hex, and `name` is its display name."""
 
     @property
     def node(self) -> str: ...
@@ -248,8 +261,8 @@ Node = TypeVar("Node", bound=Named)
 
 
 def nodes_named(nodes: Iterable[Node], name: str) -> list[Node]:
-    """The items that `name` may mean: a name, or the beginning of an id, in either case."""
-    from dfs_core.model.node_names import meant  # most verbs name no node
+    """Return the nodes that `name` matches, as a name or as an id prefix. Case is ignored."""
+    from dfs_core.model.node_names import meant  # most commands do not need it
 
     nodes = list(nodes)
     found = meant(name, ((node.node, label_of(node)) for node in nodes))
@@ -257,8 +270,10 @@ def nodes_named(nodes: Iterable[Node], name: str) -> list[Node]:
 
 
 def find_node(nodes: Iterable[Node], name: str, listed_by: str, operators: Iterable[Named] = ()) -> Node:
-    """The one item that `name` means. InvalidInput: there is none, or several. `listed_by`: a command that lists the
-    nodes. What means one of the `operators` means no node.
+    """Return the one node that `name` matches, as a name or as an id prefix.
+
+    Raises InvalidInput if none or several match. `listed_by` is the command that the error suggests for listing the
+    nodes. `operators` take part in the matching, so that an operator's name is not mistaken for a node's id prefix.
     """
     nodes = list(nodes)
     everyone: list[Named] = [*nodes, *operators]
@@ -273,14 +288,14 @@ def find_node(nodes: Iterable[Node], name: str, listed_by: str, operators: Itera
 
 
 def only_one(matching: Sequence[Node], name: str) -> Node:
-    """The only item. InvalidInput: there are several."""
+    """Return the only node in `matching`. Raises InvalidInput if there are several, since `name` is then ambiguous."""
     if len(matching) > 1:
         which = ", ".join(f"{label_of(node)} ({short_id(node.node)})" for node in matching)
-        whole = "'dfs-core peers --json' shows whole ids"
-        raise InvalidInput(f"{name!r} may mean {len(matching)} nodes: {which}; enter more of the id: {whole}")
+        hint = "'dfs-core peers --json' shows the full ids"
+        raise InvalidInput(f"{name!r} matches {len(matching)} nodes: {which}; enter more of the id: {hint}")
     return matching[0]
 
 
 def label_of(node: Named) -> str:
-    """What people call the node. Older nodes tell no names."""
+    """Return the node's name, or its short id if it has none. Older nodes do not report names."""
     return node.name or short_id(node.node)

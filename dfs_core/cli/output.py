@@ -1,4 +1,4 @@
-"""What commands print: JSON, tables and names of nodes."""
+"""Output formatting for commands: JSON lines, tables, labelled values and node names."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ from dfs_core.util.format import short_id
 
 _GAP = "  "  # between columns
 
-_NARROWEST = 40  # notes are not wrapped to less
+_NOTE_WIDTH_MIN = 40  # notes are never wrapped to fewer columns than this
 
 STALE = advised("may be stale: no leader has confirmed it", SEE_HEALTH())
 
 
 def out_json(*values: msgspec.Struct, **more: object) -> None:
-    """Print each struct as one line of JSON, followed by the fields of `more`. ASCII only, so that it is safe on a
-    terminal.
+    """Print each struct as one line of JSON, with `more` added as extra fields.
+
+    The output is ASCII only, so it is safe on a terminal.
     """
     import json  # only needed for --json
 
@@ -40,14 +41,14 @@ def out_table(
     spare: Sequence[int] = (),
     notes: Sequence[Sequence[str]] = (),
 ) -> None:
-    """Print columns, with those in `right` aligned to the right. The last column is not padded.
+    """Print a table. The columns whose indexes are in `right` are right-aligned.
 
-    If `width` is given, columns of `spare` are left out, one after the other, until lines fit. `notes`: a text for
-    each row, wrapped below it.
+    If `width` is given, the columns in `spare` are dropped, in that order, until the lines fit. `notes` has a list of
+    texts for each row, which are wrapped and printed below that row. Lines have no trailing spaces.
     """
     lines = [list(titles), *([printable(cell) for cell in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(titles))]
-    kept = _fitting(widths, width, spare)
+    kept = _columns_that_fit(widths, width, spare)
     for number, line in enumerate(lines):
         cells = [
             line[column].rjust(widths[column]) if column in right else line[column].ljust(widths[column])
@@ -57,11 +58,15 @@ def out_table(
         for note in notes[number - 1] if notes and number else ():
             import textwrap  # few tables have notes
 
-            out(textwrap.fill(printable(note), max(width, _NARROWEST), initial_indent="  ", subsequent_indent="    "))
+            out(
+                textwrap.fill(
+                    printable(note), max(width, _NOTE_WIDTH_MIN), initial_indent="  ", subsequent_indent="    "
+                )
+            )
 
 
-def _fitting(widths: Sequence[int], width: int, spare: Sequence[int]) -> list[int]:
-    """The columns that are shown."""
+def _columns_that_fit(widths: Sequence[int], width: int, spare: Sequence[int]) -> list[int]:
+    """Return the indexes of the columns to show, after dropping columns in `spare` until the table fits `width`."""
     kept = list(range(len(widths)))
     for column in spare:
         if not width or sum(widths[each] for each in kept) + len(_GAP) * (len(kept) - 1) <= width:
@@ -70,15 +75,15 @@ def _fitting(widths: Sequence[int], width: int, spare: Sequence[int]) -> list[in
     return kept
 
 
-def out_facts(facts: Iterable[tuple[str, str]]) -> None:
-    """Print lines of "name  value", with the values aligned."""
-    listed = [(name, printable(value)) for name, value in facts]
+def out_facts(fields: Iterable[tuple[str, str]]) -> None:
+    """Print each (label, value) pair on a line of its own, with the values aligned."""
+    listed = [(name, printable(value)) for name, value in fields]
     width = max(len(name) for name, _ in listed)
     for name, value in listed:
         out(f"{name.ljust(width)}  {value}")
 
 
 async def names_of(client: Client) -> Callable[[str], str]:
-    """A function from the id of a node to its name, or to the beginning of the id if it has none."""
+    """Return a function that maps a node id to the node's name, or to its short id if it has no name."""
     names = {peer.node: peer.name for peer in await client.peers()}
     return lambda node: names.get(node) or short_id(node)

@@ -1,4 +1,4 @@
-"""The progress bar of transfers, and what a command says while it waits for the cluster."""
+"""Progress output: the progress bar of transfers, and the notice that a command is waiting for the cluster."""
 
 from __future__ import annotations
 
@@ -27,47 +27,51 @@ APPEARS_AFTER_S = 0.4
 _FRAMES_PER_S = 8
 
 
-_SAID_EVERY_S = 10.0
+_PRINT_EVERY_S = 10.0
 
 
 def format_progress(moved: int, total: int | None, rate: float | None, *, elapsed_s: float, still_s: float) -> str:
-    """The rate and the remaining time in words. Unknown values are left out, or shown as a dash."""
+    """Format a transfer's rate and remaining time. Unknown values are omitted or shown as a dash.
+
+    `moved` is the number of bytes done, and `still_s` is the time since it last changed.
+    """
     if total is not None and moved >= total > 0:
         return "confirming"
     if still_s >= STALLED_S:
         return f"stalled {format_duration(still_s)}"
-    said = f"{format_size(round(rate))}/s" if rate else ""
+    rate_text = f"{format_size(round(rate))}/s" if rate else ""
     if elapsed_s < SETTLED_S:
-        return said
+        return rate_text
     left = f"{format_duration((total - moved) / rate)} left" if rate and total is not None else "—"
-    return f"{said}  {left}".strip()
+    return f"{rate_text}  {left}".strip()
 
 
 class Slowly:
-    """Says every ten seconds how far something is that takes long."""
+    """A progress callback for slow operations, which prints a line at most every ten seconds."""
 
     def __init__(self, what: str, done: str) -> None:
-        """In words: "3 of 7 files compared"."""
+        """`what` and `done` are the words of the progress line: "file" and "compared" give "3 of 7 files compared"."""
         self._what, self._done = what, done
-        self._said_at = time.monotonic()
+        self._printed_at = time.monotonic()
 
     def __call__(self, done: int, total: int) -> None:
-        if time.monotonic() - self._said_at >= _SAID_EVERY_S:
-            self._said_at = time.monotonic()
+        if time.monotonic() - self._printed_at >= _PRINT_EVERY_S:
+            self._printed_at = time.monotonic()
             say(f"{done:,} of {counted(total, self._what)} {self._done}")
 
 
 class ProgressBar:
-    """A progress bar with rate and remaining time, on a terminal only.
+    """A progress bar with rate and remaining time, shown only on a terminal.
 
-    It shows the same values as the dashboard. It appears only after a moment, so that short transfers do not import
-    its library. Use it with `with` in a running event loop.
+    It shows the same values as the dashboard. It appears after a short delay, so that quick transfers do not import
+    `rich`. Use it as a context manager inside a running event loop.
     """
 
     def __init__(self, what: str, total: int | None = None, *, beside_data: bool = False) -> None:
-        """`what` is the text before the bar and must be safe to show.
+        """Create a bar with the label `what`, which must already be escaped for the terminal.
 
-        `beside_data`: standard output receives the file itself; if that is a terminal, there is no bar.
+        Set `data_on_stdout` if the file's content goes to standard output. The bar is then hidden if that is a
+        terminal.
         """
         self._hidden = beside_data and sys.stdout.isatty()
         self._what, self._total = what, total
@@ -92,7 +96,7 @@ class ProgressBar:
 
     @property
     def watched(self) -> bool:
-        """Whether anybody can see the bar, so that counting a total is useful."""
+        """Whether the bar will be displayed. If not, callers can skip computing the total."""
         return self._timer is not None
 
     def set_total(self, total: int) -> None:
@@ -100,11 +104,11 @@ class ProgressBar:
         self._update()
 
     def moved(self, count: int) -> None:
-        """`count` more bytes are done."""
+        """Advance the bar by `count` bytes."""
         self.at(self._moved + count)
 
     def at(self, so_far: int) -> None:
-        """`so_far` bytes are done in all."""
+        """Set the bar's position to `so_far` bytes."""
         if so_far != self._moved:
             self._moved_at = time.monotonic()
         self._moved = so_far
@@ -114,7 +118,7 @@ class ProgressBar:
         if self._bar is not None:
             self._bar.update(self._bar.task_ids[0], completed=self._moved, total=self._total)
 
-    def _pace(self, rate: float | None) -> str:
+    def _rate_text(self, rate: float | None) -> str:
         now = time.monotonic()
         since = (now - self._begun_at, now - self._moved_at)
         return format_progress(self._moved, self._total, rate, elapsed_s=since[0], still_s=since[1])
@@ -125,23 +129,23 @@ class ProgressBar:
         from rich.table import Column
         from rich.text import Text
 
-        class PaceColumn(ProgressColumn):
-            """The text of `format_progress` for the current moment."""
+        class RateColumn(ProgressColumn):
+            """The column of the progress bar that shows the current rate and remaining time."""
 
-            def render(_, task: Task) -> Text:  # noqa: N805 - `self` is the bar's
-                return Text(self._pace(task.speed))
+            def render(_, task: Task) -> Text:  # noqa: N805 - `self` is the enclosing ProgressBar
+                return Text(self._rate_text(task.speed))
 
             def get_table_column(self) -> Column:
-                return Column(no_wrap=True)  # the bar must be one line, which the next line of text replaces
+                return Column(no_wrap=True)  # the bar must fit one line, so that printed text can replace it
 
         self._bar = Progress(
             TextColumn("{task.description}", markup=False),
             BarColumn(),
             DownloadColumn(binary_units=True),
-            PaceColumn(),
+            RateColumn(),
             console=Console(stderr=True),
             transient=True,
-            redirect_stdout=False,  # `terminal` handles lines that are printed meanwhile
+            redirect_stdout=False,  # `terminal.out` handles lines that are printed while the bar is shown
             redirect_stderr=False,
             refresh_per_second=_FRAMES_PER_S,
             speed_estimate_period=WINDOW_S,
@@ -152,7 +156,10 @@ class ProgressBar:
 
 
 class Report:
-    """What all watchers of transfers do: move the bar, say what failed, and keep the errors for the exit code."""
+    """Base class of the progress reporters of transfers.
+
+    It advances the progress bar, prints failures, and collects the errors that determine the exit code.
+    """
 
     def __init__(self, what: str) -> None:
         self.bar = ProgressBar(what)
@@ -174,24 +181,24 @@ Result = TypeVar("Result")
 
 SAID_AFTER_S = 1.0
 
-# clients that have already been told; a verb may send several requests
-_told: weakref.WeakSet[Client] = weakref.WeakSet()
+# Clients for which the waiting notice was already shown. A command may send several requests.
+_notified: weakref.WeakSet[Client] = weakref.WeakSet()
 
 
 async def decision_of(client: Client, work: Coroutine[Any, Any, Result]) -> Result:
-    """Await `work`, a request that needs the cluster's decision. After a second, say what it waits for.
+    """Await `work`, a request that needs a majority. If it takes over a second, print what it is waiting for.
 
-    Without a majority, the cluster tries for some seconds before it fails. The text is shown once, and only on a
-    terminal: for scripts, standard error contains one line at the end.
+    Without a majority, the cluster retries for several seconds before the request fails. The notice is shown once per
+    client, and only on a terminal, so that scripts see just the final error on standard error.
     """
     task = asyncio.ensure_future(work)
     try:
-        if sys.stderr.isatty() and client not in _told:
+        if sys.stderr.isatty() and client not in _notified:
             await asyncio.wait({task}, timeout=SAID_AFTER_S)
-            if not task.done() and (waits := await _describe_delay(client)) and not task.done():
-                if client not in _told:  # another task may have told the user meanwhile
-                    say(waits)
-                _told.add(client)
+            if not task.done() and (notice := await _describe_delay(client)) and not task.done():
+                if client not in _notified:  # another task may have shown the notice in the meantime
+                    say(notice)
+                _notified.add(client)
         return await task
     finally:
         task.cancel()
@@ -202,16 +209,16 @@ async def _describe_delay(client: Client) -> str:
         async with asyncio.timeout(SAID_AFTER_S + 1.0):
             return describe_wait(await client.status())
     except (DfsError, TimeoutError):
-        return "waiting for the node to answer"
+        return "waiting for the node to respond"
 
 
 def describe_wait(status: NodeStatus) -> str:
-    """What a decision waits for, as far as the node knows."""
+    """Return a message that explains why a request is slow: slow nodes, a leader election, or missing voters."""
     up = {peer.node for peer in status.peers if peer.liveness in ("self", "up")}
     missing = [voter for voter in status.voters if voter not in up]
     if not missing or 2 * len(missing) < len(status.voters):
-        return "waiting for the nodes to answer" if status.leader else "waiting for the nodes to elect a leader"
-    called = {peer.node: peer.name for peer in status.peers}
-    missing = [called.get(voter) or short_id(voter) for voter in missing]
+        return "waiting for the nodes to respond" if status.leader else "waiting for the nodes to elect a leader"
+    name_by_id = {peer.node: peer.name for peer in status.peers}
+    missing = [name_by_id.get(voter) or short_id(voter) for voter in missing]
     names = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} not running"
     return f"waiting for a majority of the {len(status.voters)} voters: {names}"

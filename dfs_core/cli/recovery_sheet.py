@@ -1,4 +1,4 @@
-"""Reading a recovery sheet from a file, the command line or standard input."""
+"""Read a recovery sheet from a file, the command line or standard input."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 
 
 def read_sheet(words: Sequence[str]) -> RecoverySheet:
-    """Read the sheet from a file, the argument or standard input. InvalidInput, FileUnusable."""
+    """Read the recovery sheet from the SHEET arguments: a file name, the code itself, or standard input ('-' or none).
+
+    Raises InvalidInput if the sheet is empty or malformed, and FileUnusable if the file cannot be read.
+    """
     from dfs_core.crypto.recovery import PREFIX, RecoverySheet
 
     if not words or list(words) == ["-"]:
@@ -32,6 +35,6 @@ def read_sheet(words: Sequence[str]) -> RecoverySheet:
         except OSError as error:
             raise FileUnusable(words[0], f"cannot be read: {error.strerror}") from error
     if len(words) == 1 and PREFIX not in words[0].lower():
-        # The text is not quoted, because it may be most of a code.
+        # Do not echo the argument: it may be most of a secret recovery code.
         raise FileUnusable("the sheet", f"no such file; a recovery code begins with {PREFIX!r}")
     return RecoverySheet.parse(" ".join(words))

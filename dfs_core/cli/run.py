@@ -1,6 +1,7 @@
-"""Runs a verb: connects to a node, and turns every error into one line and an exit code.
+"""Run a command: connect to a node, and turn every error into a one-line message and an exit code.
 
-Exit codes never change their meaning, because scripts depend on them. docs/cli.md lists them; a test compares the two.
+Exit codes never change their meaning, because scripts depend on them. docs/cli.md lists them, and a test checks that
+list against this module.
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ OK, PART, USAGE = 0, 1, 2
 
 QUEUED = 17
 
-QUEUED_ARGUMENTS = "dfs_core.queued"  # in click's `Context.meta`: the parsed arguments of a command with --queue
+QUEUED_ARGUMENTS = "dfs_core.queued"  # key in click's `Context.meta` for the parsed arguments of a command with --queue
 
-QUEUED_FOR = "DFS_QUEUED_FOR"  # variable of a queued command: the id of the only cluster that it may be sent to
+QUEUED_FOR = "DFS_QUEUED_FOR"  # environment variable with the id of the only cluster that a queued command may use
 
 INTERRUPTED, BROKEN_PIPE = 130, 141  # 128 + SIGINT and 128 + SIGPIPE, as shells report them
 
@@ -89,33 +90,33 @@ MEANINGS: dict[int, str] = {
     3: "no such key, version or transfer",
     4: "data is damaged or lost: no intact copy was found",
     5: "a local file cannot be read or written, exists already, or changed while it was read",
-    6: "too few nodes took a copy; nothing was stored",
+    6: "too few nodes accepted a copy; nothing was stored",
     7: "no majority of the voters can be reached; nothing was stored",
-    8: "the node was lost before it answered; it is safe to store again",
-    9: "a node cannot be reached or did not answer in time",
+    8: "the connection was lost before the node responded; it is safe to store again",
+    9: "a node cannot be reached or did not respond in time",
     10: "not allowed, or refused by the cluster",
-    11: "a node's folder is full, locked, or not for this version of dfs",
+    11: "a node's data directory is full, locked, or incompatible with this version of dfs",
     12: "a setting is missing, malformed or unknown",
-    13: "no node is running there, or it did not start",
-    14: "the two programs do not speak the same protocol",
-    15: "this node was removed, or its folder was copied or restored: it must not be started again",
-    16: "`sync` stopped to ask: nearly everything would be removed, or a disk is not mounted; `--yes` goes on",
-    QUEUED: "queued, not stored yet: `dfs-core queue` shows when it is",
+    13: "the selected node is not running, or did not start",
+    14: "the two programs use incompatible protocol versions",
+    15: "this node was removed, or its data directory was copied or restored: it must not be started again",
+    16: "`sync` needs confirmation (`--yes`): nearly everything would be removed, or a disk is not mounted",
+    QUEUED: "queued, not stored yet: `dfs-core queue` shows the status",
     INTERRUPTED: "interrupted by Ctrl-C, or the transfer was cancelled",
-    BROKEN_PIPE: "the reader of the output went away",
+    BROKEN_PIPE: "the output pipe was closed by its reader",
 }
 
 
-WAITS = frozenset((6, 7, 8, 9, 13))  # the same command may succeed later, without anybody changing it
+WAITS = frozenset((6, 7, 8, 9, 13))  # temporary failures: the same command may succeed later
 
 
 def exit_code_of(error: DfsError) -> int:
-    """The exit code of an error."""
+    """Return the exit code for `error`. An unknown error code gives 1."""
     return EXIT_CODES.get(error.code, PART)
 
 
 def exit_code_of_all(errors: Iterable[DfsError]) -> int:
-    """OK without errors, the common code if all are of the same kind, else PART."""
+    """Return the exit code for several errors: 0 if there are none, their common code if they share one, else 1."""
     codes = {exit_code_of(error) for error in errors}
     return codes.pop() if len(codes) == 1 else PART if codes else OK
 
@@ -123,11 +124,14 @@ def exit_code_of_all(errors: Iterable[DfsError]) -> int:
 Result = TypeVar("Result")
 
 
-_LOOK_S = 0.1  # between two attempts to reach a node that is starting
+_RETRY_S = 0.1  # interval between attempts to reach a node that is starting
 
 
 class Where:
-    """Which node a verb talks to. It is looked up when needed, so that `--help` reads no files."""
+    """The options that select which node a command connects to.
+
+    The node is only looked up when the command connects, so that `--help` reads no files.
+    """
 
     def __init__(
         self,
@@ -141,7 +145,7 @@ class Where:
 
     @property
     def elsewhere(self) -> bool:
-        """Whether the node is reached over TLS, as an operator."""
+        """Whether the command connects to a remote node over TLS as an operator, rather than to a local socket."""
         named = self.connect or os.environ.get("DFS_CONNECT", "")
         return bool(self.operator_dir or (named and not (self.control or self.data_dir)))
 
@@ -149,14 +153,14 @@ class Where:
 def with_client(
     where: Where, use: Callable[..., Awaitable[Result]], *, patience_s: float = 0.0, fast: bool = False
 ) -> Result:
-    """Connect to the node, run `use(client)` and disconnect. Raises the DfsError of either.
+    """Connect to the node, run `use(client)`, disconnect, and return the result. Errors of either step propagate.
 
-    If the node is not running, wait for up to `patience_s`: it may be starting. `fast`: for a command that runs on. It
-    also goes on with any node if the one of --connect ends.
+    If the node is not running, wait up to `wait_s` for it to start. Set `long_running` for commands such as `sync
+    --watch`: they use the faster uvloop, and fail over to any other node if the --connect node stops.
     """
 
-    async def conversation() -> Result:
-        async with await _started(where, patience_s, moves=fast) as client:
+    async def run() -> Result:
+        async with await _connect_when_started(where, patience_s, moves=fast) as client:
             all_imported()
             if cluster := os.environ.get(QUEUED_FOR):
                 await _check_cluster(client, cluster)
@@ -167,39 +171,39 @@ def with_client(
 
                 raise await with_advice(client, error) from error
 
-    return run_async(conversation(), fast=fast)
+    return run_async(run(), fast=fast)
 
 
 async def _check_cluster(client: Client, cluster: str) -> None:
     found = (await client.status()).cluster
     if found != cluster:
         raise ConfigError(
-            f"queued for cluster {cluster[:8]}, and this machine now uses {found[:8]}: to store it there, repeat the"
-            " command"
+            f"queued for cluster {cluster[:8]}, but this machine now uses cluster {found[:8]}: to store the files"
+            " there, repeat the command"
         )
 
 
-async def _started(where: Where, patience_s: float, *, moves: bool) -> Client:
+async def _connect_when_started(where: Where, wait_s: float, *, moves: bool) -> Client:
     import asyncio  # here and below: `--help` needs no event loop
 
-    give_up_at = time.monotonic() + patience_s
-    said = False
+    give_up_at = time.monotonic() + wait_s
+    notified = False
     while True:
         try:
             return await connected(where, moves=moves)
         except NodeNotRunning as error:
             if time.monotonic() >= give_up_at:
                 raise
-            if not said:
+            if not notified:
                 say(f"waiting for the node to start ({error})")
-                said = True
-            await asyncio.sleep(_LOOK_S)
+                notified = True
+            await asyncio.sleep(_RETRY_S)
 
 
 async def connected(where: Where, *, moves: bool = False) -> Client:
-    """Connect to the node: over TLS with --connect or --operator-dir, else to a node of this machine.
+    """Connect to the selected node: over TLS with --connect or --operator-dir, otherwise through its control socket.
 
-    `moves`: as for `Client.connect_tls`.
+    If `moves` is set, a TLS client fails over to any other node when its node stops.
     """
     from dfs_core.client.client import Client
     from dfs_core.paths import Meant, meant_node, operator_dir
@@ -213,12 +217,15 @@ async def connected(where: Where, *, moves: bool = False) -> Client:
     def find() -> Meant:
         return Meant((where.control,), "") if where.control else meant_node(where.data_dir)
 
-    # These small files are read directly: a thread would take longer, and nothing else runs in this loop.
+    # `find` does blocking reads of a few small files. A thread would be slower, and nothing else runs in this loop.
     return await Client._reach(find(), find)
 
 
 def _fast_loop() -> AbstractEventLoop:
-    """For commands that run on: importing it takes longer than most others need."""
+    """Return a uvloop event loop, or a standard one if uvloop is not installed.
+
+    Only long-running commands use this, because importing uvloop takes longer than most commands run.
+    """
     try:
         import uvloop
     except ImportError:
@@ -229,7 +236,10 @@ def _fast_loop() -> AbstractEventLoop:
 
 
 def run_async(main: Coroutine[Any, Any, Result], *, fast: bool = False) -> Result:
-    """As asyncio.run, but Ctrl-C does not wait for threads that are blocked in a pipe."""
+    """Run `main` like asyncio.run, except that Ctrl-C does not wait for threads that are blocked on a pipe.
+
+    `fast` selects uvloop.
+    """
     import asyncio
 
     runner = asyncio.Runner(loop_factory=_fast_loop if fast else None)
@@ -239,7 +249,7 @@ def run_async(main: Coroutine[Any, Any, Result], *, fast: bool = False) -> Resul
 
 
 def run_command(command: Callable[[], object]) -> int:
-    """Run a parsed command. Returns an exit code for every way in which it may end."""
+    """Run `command` and return its exit code. Expected errors are printed to standard error and become exit codes."""
     try:
         code = command()
         sys.stdout.flush()
@@ -266,7 +276,7 @@ def run_command(command: Callable[[], object]) -> int:
             raise
         if (
             error.errno == errno.EBADF and error.filename is None
-        ):  # `dfs_core.util.startup` has opened the standard streams
+        ):  # `dfs_core.util.startup` fills closed standard streams with unusable ones
             say("this command needs standard input or output, which is closed")
         else:
             say(": ".join(str(part) for part in (error.filename, error.strerror or error) if part))
@@ -278,23 +288,23 @@ def _usage_text(error: click.UsageError) -> str:
     command = error.ctx.command_path if error.ctx else "dfs-core"
     text = error.format_message().rstrip(".").replace("\n\t", " ")
     if "unexpected extra argument" in text and error.ctx and any("-o" in one.opts for one in error.ctx.command.params):
-        text += ": a target needs -o"
+        text += ": give the output path with -o"
     if isinstance(error, click.NoSuchOption) and command == "dfs-core":
-        text += ": options come after the verb"
+        text += ": options come after the command"
     return f"{text}; see '{command} --help'"
 
 
 def end(code: int) -> NoReturn:
-    """End the process with `code`, without waiting for blocked threads and without errors about closed pipes.
+    """Exit the process with `code`, without waiting for blocked threads or printing errors about closed pipes.
 
-    Memory is not freed first, unless other threads are running.
+    The slow interpreter shutdown is skipped, unless other threads are still running.
     """
     if code == BROKEN_PIPE:
         os._exit(code)
     try:
         sys.stdout.flush()
         sys.stderr.flush()
-    except OSError:  # reported before if possible; the interpreter would report it again
+    except OSError:  # already reported if possible; a normal exit would report it again
         os._exit(code or PART)
     if code != INTERRUPTED and threading.active_count() > 1:
         sys.exit(code)

@@ -1,8 +1,9 @@
-"""Writing to a terminal and asking questions.
+"""Write to the terminal safely, and prompt the user.
 
-Names of files and peers cannot move the cursor, change colours or reorder text: control characters, bidirectional
-controls, invisible and unassigned characters are shown as escapes. Into a pipe or file, text is written unchanged,
-because programs read it. Questions go to standard error, so that a pipe receives only results.
+Names of files and peers must not be able to move the cursor, change colours or reorder text. On a terminal, control
+characters, bidirectional controls, and invisible or unassigned characters are therefore shown as escapes. Output to a
+pipe or file is written unchanged, because programs read it. Prompts go to standard error, so that a pipe receives only
+results.
 """
 
 from __future__ import annotations
@@ -22,12 +23,12 @@ _NO_TERMINAL = "this needs a confirmation and there is no terminal: add --yes"
 
 
 def printable(text: str) -> str:
-    """`text` for standard output: with escapes on a terminal, unchanged elsewhere."""
+    """Return `text` with unsafe characters escaped if standard output is a terminal, and unchanged otherwise."""
     return escaped(text) if sys.stdout.isatty() else text
 
 
 def line_width() -> int:
-    """The width of the terminal in columns; 80 without a terminal."""
+    """Return the terminal's width in columns, or 80 if standard output is not a terminal."""
     if not sys.stdout.isatty():
         return 80
     import shutil  # shutil imports many compression modules
@@ -36,14 +37,14 @@ def line_width() -> int:
 
 
 class Overwritten:
-    """Whether the last line of the terminal is a progress bar, which the next line replaces."""
+    """Global flag: `shown` is True while the terminal's last line is a progress bar, which new output must erase."""
 
     shown = False
 
 
 def out(line: str, *, end: str = "\n") -> None:
-    """Write one or several lines to standard output. BrokenPipeError: the reader is gone."""
-    left = memoryview(_encoded(line + end, sys.stdout))
+    """Write one or more lines to standard output. Raises BrokenPipeError if the reader has closed the pipe."""
+    left = memoryview(_encode(line + end, sys.stdout))
     while left:  # with PYTHONUNBUFFERED, a write may end early without an error when the reader goes away
         left = left[sys.stdout.buffer.write(left) or len(left) :]
     if sys.stdout.isatty():  # keeps the order of lines on standard output and standard error
@@ -51,45 +52,45 @@ def out(line: str, *, end: str = "\n") -> None:
 
 
 def say(text: str) -> None:
-    """Write one line for people to standard error. Errors are ignored."""
+    """Write a one-line message for the user to standard error, prefixed with "dfs-core: ". Write errors are ignored."""
     with contextlib.suppress(OSError):
         sys.stdout.flush()
     with contextlib.suppress(OSError):
-        sys.stderr.buffer.write(_encoded(f"dfs-core: {escaped(text)}\n", sys.stderr))
+        sys.stderr.buffer.write(_encode(f"dfs-core: {escaped(text)}\n", sys.stderr))
         sys.stderr.flush()
 
 
 def say_all(text: str) -> None:
-    """Write several lines for people to standard error, as they are laid out."""
+    """Write a multi-line text to standard error, keeping its line breaks and adding no prefix."""
     sys.stderr.write("".join(f"{escaped(line)}\n" for line in text.splitlines()))
 
 
 class StatusLine:
-    """Progress on standard error: one line that is overwritten, or without a terminal a line for each change."""
+    """A progress line on standard error. On a terminal it is overwritten; otherwise each change prints a new line."""
 
     def __init__(self) -> None:
-        self._said = ""
+        self._last_text = ""
 
     def show(self, text: str) -> None:
-        """Replace the line. Do not write anything else before `remove`."""
+        """Replace the status line with `text`. Call `remove` before printing anything else."""
         if sys.stderr.isatty():
             sys.stderr.write(f"{_REMOVE_LINE}{escaped(text)}")
             sys.stderr.flush()
-        elif text != self._said:
+        elif text != self._last_text:
             say(text)
-            self._said = text
+            self._last_text = text
 
     def remove(self) -> None:
-        """Clear the line in a terminal."""
+        """Erase the status line if standard error is a terminal."""
         if sys.stderr.isatty():
             sys.stderr.write(_REMOVE_LINE)
 
 
-def _encoded(text: str, stream: TextIO) -> bytes:
-    """Encode for the terminal's locale, or as UTF-8 for a file or pipe, so that names keep their bytes.
+def _encode(text: str, stream: TextIO) -> bytes:
+    """Encode `text` in the terminal's encoding, or for a file or pipe as UTF-8 that preserves the bytes of names.
 
-    The escape sequence that removes a progress bar is written together with the line, because a thread may draw the
-    bar again at any time.
+    If a progress bar is shown, the escape sequence that erases it is prepended. Both must go out in one write, because
+    another thread may redraw the bar at any time.
     """
     if stream.isatty():
         return ((_REMOVE_LINE if Overwritten.shown else "") + text).encode(stream.encoding, "backslashreplace")
@@ -97,15 +98,16 @@ def _encoded(text: str, stream: TextIO) -> bytes:
 
 
 def read_answer(question: str) -> str:
-    """Read a line, in lower case and without surrounding spaces; empty at the end of input."""
+    """Prompt with `question`, and return the user's reply stripped and in lower case, or "" at the end of input."""
     sys.stderr.write(question)
     sys.stderr.flush()
     return sys.stdin.readline().strip().lower()
 
 
 def confirm_with_yes(described: Sequence[str], *, yes: bool) -> bool:
-    """Describe what will be done and ask for the whole word 'yes', which scripts may send through a pipe. `yes`:
-    already confirmed with --yes.
+    """Print the lines in `described`, and return whether the user confirms by typing the whole word 'yes'.
+
+    Scripts may send the word through a pipe. If `yes` is set (--yes), there is no prompt.
     """
     for line in described:
         say(line)
@@ -117,7 +119,7 @@ def confirm_with_yes(described: Sequence[str], *, yes: bool) -> bool:
 
 
 def confirmed(question: str) -> bool:
-    """Ask a yes-or-no question. InvalidInput: there is no terminal."""
+    """Ask the user a yes-or-no question and return the answer. Raises InvalidInput if there is no terminal."""
     if not sys.stdin.isatty():
         raise InvalidInput(_NO_TERMINAL)
     return click.confirm(escaped(question), default=False, err=True)

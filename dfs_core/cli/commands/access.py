@@ -1,4 +1,4 @@
-"""`dfs-core access`: access keys for object storage."""
+"""`dfs-core access`: manage the access keys of S3 clients."""
 
 from __future__ import annotations
 
@@ -18,26 +18,26 @@ if TYPE_CHECKING:
     from dfs_core.client import Client
 
 _SECRET_FILE_MAX = 4096
-_SHORT = 16
+_SAFE_SECRET_LENGTH = 16
 
 
 @click.group()
 def access() -> None:
-    """Create, list and revoke the access keys of programs that use the cluster as object storage (S3).
+    """Create, list and revoke access keys for S3 clients.
 
-    The keys are valid on all nodes.
+    An access key is valid on every node of the cluster.
     """
 
 
 @access.command()
 @click.argument("name")
 @click.option("--read-only", is_flag=True, help="Do not allow changes.")
-@click.option("--no-delete", is_flag=True, help="Store new objects and versions, but delete nothing: for backups.")
-@click.option("--bucket", default="", help="Allow this bucket only. A bucket is the first part of a key.")
-@click.option("--prefix", default="", help="Allow only objects of the bucket that begin with this, like 'laptop/'.")
-@click.option("--key-id", default="", help="Take over an access key of another service: its id.")
+@click.option("--no-delete", is_flag=True, help="Allow new objects and versions, but no deletions (for backups).")
+@click.option("--bucket", default="", help="Restrict access to this bucket (a top-level folder).")
+@click.option("--prefix", default="", help="Restrict access to this prefix within --bucket, like 'laptop/'.")
+@click.option("--key-id", default="", help="Import the access key with this id from another S3 service.")
 @click.option(
-    "--secret-file", type=click.File(encoding="utf-8"), help="The file with its secret; - for standard input."
+    "--secret-file", type=click.File(encoding="utf-8"), help="File with the secret of --key-id; '-' for standard input."
 )
 @json_option
 @node_options
@@ -52,40 +52,40 @@ def create(
     as_json: bool,
     where: Where,
 ) -> int:
-    """Create an access key for NAME, and print it with its secret.
+    """Create an access key called NAME, and print its id and secret.
 
-    With --key-id and --secret-file, programs that were made for another service keep their key: only the address
-    changes.
+    To migrate from another S3 service, import its access key with --key-id and --secret-file. Clients then keep their
+    credentials and only need the new address.
     """
     if prefix and not bucket:
         raise click.UsageError("--prefix needs --bucket")
     if bool(key_id) != bool(secret_file):
-        raise click.UsageError("--key-id and --secret-file belong together")
+        raise click.UsageError("--key-id and --secret-file must be used together")
     try:
         secret = secret_file.read(_SECRET_FILE_MAX).strip() if secret_file else ""
     except UnicodeDecodeError:
-        raise InvalidInput("the file with the secret is no text") from None
+        raise InvalidInput("the secret file is not UTF-8 text") from None
     if secret_file and not secret:
-        raise InvalidInput("the file with the secret is empty")
+        raise InvalidInput("the secret file is empty")
 
-    async def talk(client: Client) -> int:
-        making = client.create_access(
+    async def run(client: Client) -> int:
+        request = client.create_access(
             name, read_only, bucket, deletes=not no_delete, prefix=prefix, key_id=key_id, secret=secret
         )
-        made = await decision_of(client, making)
+        created = await decision_of(client, request)
         if as_json:
-            out_json(made)
+            out_json(created)
             return 0
         if secret:
-            out(f"{printable(key_id)} is valid here, too, with its secret; 'dfs-core access revoke' ends it")
-            if len(secret) < _SHORT:
-                say(f"its secret has only {len(secret)} characters, which others may guess: give out a new key soon")
+            out(f"imported the access key {printable(key_id)}; 'dfs-core access revoke' revokes it")
+            if len(secret) < _SAFE_SECRET_LENGTH:
+                say(f"the secret has only {len(secret)} characters and could be guessed: replace this access key soon")
             return 0
-        out_facts([("access key id", made.access_key_id), ("secret access key", made.secret_access_key)])
-        say("the secret is not shown again; 'dfs-core access revoke' ends the key")
+        out_facts([("access key id", created.access_key_id), ("secret access key", created.secret_access_key)])
+        say("the secret will not be shown again; 'dfs-core access revoke' revokes the access key")
         return 0
 
-    return with_client(where, talk)
+    return with_client(where, run)
 
 
 @access.command("list")
@@ -113,13 +113,13 @@ async def list_(client: Client, as_json: bool) -> None:
         )
         for key in found
     ]
-    out_table(("NAME", "ACCESS KEY ID", "RIGHTS", "BUCKET", "CREATED"), rows)
+    out_table(("NAME", "ACCESS KEY ID", "PERMISSIONS", "BUCKET", "CREATED"), rows)
 
 
 @access.command()
 @click.argument("key")
 @with_node
 async def revoke(client: Client, key: str) -> None:
-    """End an access key, given by its name or id. All nodes refuse it within a second."""
+    """Revoke an access key, given by its name or id. All nodes reject it within a second."""
     await decision_of(client, client.revoke_access(key))
     out(f"{key} is revoked")

@@ -1,4 +1,4 @@
-"""`dfs-core alerts`: who is told of problems, and what was sent."""
+"""`dfs-core alerts`: manage the receivers of alerts, and list the alerts that were sent."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from dfs_core.util.format import format_wall
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
-SHOWN = 10  # messages
+ALERTS_SHOWN = 10  # number of recent alerts that `list` prints
 
 
 @click.group()
 def alerts() -> None:
-    """Choose who is told when the cluster has a problem, and when it ended.
+    """Configure who gets an alert when the cluster has a problem.
 
-    There is one message when files get less safe, when a node stays away or is nearly full, when a synchronised folder
-    waits for an answer, and when the weekly test of a restore fails; and one when this is over. One node sends it, or
-    another one if that is away. Short interruptions send nothing.
+    An alert is sent when files lose redundancy, a node stays offline or is nearly out of space, a synced folder is
+    waiting for confirmation, or the weekly restore test fails. A second message follows when the problem is resolved.
+    One node sends the alerts, and another takes over if that node is offline. Short outages cause no alert.
     """
 
 
@@ -36,46 +36,49 @@ def alerts() -> None:
 @json_option
 @local_options
 def add(kind: str, address: str, as_json: bool, where: Where) -> int:
-    """Tell somebody: 'mail you@example.com', 'webhook URL' or 'ntfy TOPIC'. ADDRESS '-': read it from standard input.
+    """Add a receiver of alerts.
 
-    Mail goes through the mail server of this machine. Instead of an address, 'mail' also takes a command that sends the
-    mail: it gets the text on its standard input and the title in DFS_ALERT. Mail is sent by this machine only, so add
-    it on each full node that can send mail. The others are known to all nodes. Works on the machine of a full node.
+    Use 'mail you@example.com', 'webhook URL' or 'ntfy TOPIC'. If ADDRESS is '-', it is read from standard input. Run
+    this on the machine of a full node.
+
+    Mail goes through this machine's mail server. Instead of an address, 'mail' also accepts a command that sends the
+    mail: it gets the text on standard input and the subject in DFS_ALERT. A mail receiver applies to this machine only,
+    so add it on every full node that can send mail. Webhook and ntfy receivers apply to all nodes.
     """
     given = sys.stdin.readline().strip() if address == "-" else address
     if not given:
         raise InvalidInput("standard input contains no address")
 
-    async def talk(client: Client) -> int:
-        made = await client.add_alert(kind, given)
+    async def run(client: Client) -> int:
+        receiver = await client.add_alert(kind, given)
         if as_json:
-            out_json(made)
+            out_json(receiver)
             return OK
-        out(f"{made.id}: alerts go to {made.kind} {printable(made.shown)}")
-        say(f"try it: dfs-core alerts test {made.id}")
+        out(f"{receiver.id}: alerts go to {receiver.kind} {printable(receiver.shown)}")
+        say(f"to send a test alert: dfs-core alerts test {receiver.id}")
         return OK
 
-    return with_client(where, talk)
+    return with_client(where, run)
 
 
 @alerts.command("list")
 @json_option
 @with_node
 async def list_(client: Client, as_json: bool) -> None:
-    """List who is told, without secrets, and the newest messages."""
+    """List the alert receivers and the latest alerts. Secrets are not shown."""
     found, names = await client.alerts(), {peer.node: peer.name for peer in (await client.status()).peers}
     if as_json:
         out_json(found)
         return
     if not found.receivers:
-        say("nobody is told of problems; see 'dfs-core alerts add --help'")
+        say("no alert receiver is configured; see 'dfs-core alerts add --help'")
     else:
         rows = [
             (each.id, each.kind, printable(each.shown), names.get(each.node.hex(), "") if each.node else "all")
             for each in found.receivers
         ]
         out_table(("ID", "KIND", "ADDRESS", "SENT BY"), rows)
-    for message in found.sent[-SHOWN:]:
+    for message in found.sent[-ALERTS_SHOWN:]:
         out(f"{format_wall(message.at_ms)}  {printable('; '.join(message.text.splitlines()))}")
 
 
@@ -83,9 +86,9 @@ async def list_(client: Client, as_json: bool) -> None:
 @click.argument("receiver", metavar="ID")
 @with_local_node
 async def remove(client: Client, receiver: str) -> None:
-    """Tell a receiver nothing more. Works on the machine of a full node."""
+    """Remove a receiver of alerts. Run this on the machine of a full node."""
     await client.remove_alert(receiver)
-    out(f"{printable(receiver)} is told nothing more")
+    out(f"{printable(receiver)} no longer receives alerts")
 
 
 @alerts.command()
@@ -93,14 +96,14 @@ async def remove(client: Client, receiver: str) -> None:
 @json_option
 @with_local_node
 async def test(client: Client, receiver: str, as_json: bool) -> int:
-    """Send a test message to one receiver, or to all. Exit code 1 if one was not reached."""
-    tried = await client.try_alerts(receiver)
-    if not tried:
-        raise InvalidInput("nobody is told of problems yet; see 'dfs-core alerts add --help'")
-    for each in tried:
+    """Send a test alert to the receiver ID, or to all receivers. The exit code is 1 if a delivery fails."""
+    results = await client.try_alerts(receiver)
+    if not results:
+        raise InvalidInput("no alert receiver is configured; see 'dfs-core alerts add --help'")
+    for each in results:
         if as_json:
             out_json(each)
         else:
-            result = f"not reached: {each.error}" if each.error else "sent"
+            result = f"delivery failed: {each.error}" if each.error else "sent"
             out(f"{each.id}  {each.kind} {printable(each.shown)}: {printable(result)}")
-    return PART if any(each.error for each in tried) else OK
+    return PART if any(each.error for each in results) else OK

@@ -1,4 +1,4 @@
-"""`dfs-core check`: whether a folder has the same contents as the store."""
+"""`dfs-core check`: compare the files of a local directory with those stored in the cluster."""
 
 from __future__ import annotations
 
@@ -34,35 +34,35 @@ def check(
     as_json: bool,
     where: Where,
 ) -> int:
-    """Read all files in FOLDER and compare their contents with the store below KEY/. Nothing is changed.
+    """Read all files in the local FOLDER and compare them with the files stored below KEY/. Nothing is changed.
 
-    Listed are files that are only in FOLDER (+), only in the store (-) or have another content (M). The exit code is 1
-    if there are any. Permissions and times are not compared. Files are left out as by 'store -r'.
+    Lists the files that are only in FOLDER (+), are only in the cluster (-), or differ in content (M). The exit code is
+    1 if there are any. Permissions and modification times are not compared. Files are excluded as in 'store -r'.
     """
-    how = Walked(keep_links=links == "keep", excluded=excluded)
+    walk_options = Walked(keep_links=links == "keep", excluded=excluded)
     report = CheckReport(as_json=as_json)
 
     async def compare(client: Client) -> int:
         root = root_of(folder, key=key, recursive=True)
         if not root.folder:
-            raise FileUnusable(root.path, "is not a folder")
+            raise FileUnusable(root.path, "is not a directory")
         with ProgressBar(f"comparing {escaped(root.path)}") as report.bar:
-            stale = await check_folder(client, root, report, how)
+            stale = await check_folder(client, root, report, walk_options)
         if stale:
             say(STALE)
-        different = counted(report.unlike_count, "difference")
+        different = counted(report.mismatch_count, "difference")
         say(f"{different}; {counted(report.same_count, 'file')} with the same content ({format_size(report.bytes)})")
-        return exit_code_of_all(report.errors) or (PART if report.unlike_count else 0)
+        return exit_code_of_all(report.errors) or (PART if report.mismatch_count else 0)
 
     return with_client(where, compare)
 
 
 class CheckReport(Report):
-    """Prints differences as they are found."""
+    """Progress reporter of `check`: prints each difference as it is found, and counts the matching files."""
 
     def __init__(self, *, as_json: bool) -> None:
         super().__init__("comparing")
-        self.same_count = self.unlike_count = self.bytes = 0
+        self.same_count = self.mismatch_count = self.bytes = 0
         self._as_json = as_json
 
     def same(self, found: Found) -> None:
@@ -71,7 +71,7 @@ class CheckReport(Report):
         self.bar.moved(found.facts.st_size)
 
     def unlike(self, difference: Mismatch) -> None:
-        self.unlike_count += 1
+        self.mismatch_count += 1
         if self._as_json:
             out_json(difference)
         else:

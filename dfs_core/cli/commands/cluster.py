@@ -1,4 +1,7 @@
-"""`dfs-core status`, `peers`, `invite`, `remove`, `layout`, `drain` and `rename`: the cluster and its members."""
+"""Commands that show and change the cluster's members.
+
+They are `status`, `peers`, `layout`, `drain`, `invite`, `remove` and `rename`.
+"""
 
 from __future__ import annotations
 
@@ -52,9 +55,10 @@ if TYPE_CHECKING:
     )
 
 
-_TITLES = ("NODE", "ID", "ROLE", "STATE", "SEEN", "ADDRESS", "CHUNKS", "BYTES", "FREE", "RTT")  # of peers
+# Column titles of `peers`
+_PEER_TITLES = ("NODE", "ID", "ROLE", "STATE", "SEEN", "ADDRESS", "CHUNKS", "BYTES", "FREE", "RTT")
 
-_SPARE = (1, 9, 6, 7, 8, 4)  # columns that are left out first on a narrow terminal
+_DROPPABLE_COLUMNS = (1, 9, 6, 7, 8, 4)  # columns of `peers` to drop on a narrow terminal, in this order
 
 
 @click.command()
@@ -74,20 +78,20 @@ def _show_status(found: NodeStatus) -> None:
     out_facts(
         [
             ("health", "; ".join((found.health, *found.reasons))),
-            *_repairing(found),
+            *_repair_fields(found),
             *([("vaults alone", found.vaults.text)] if found.vaults.text else []),
             *(("this node", alarm) for alarm in found.alarms),
-            ("node", f"{_named(found)}, {found.role}, {found.state}"),
+            ("node", f"{_node_label(found)}, {found.role}, {found.state}"),
             ("listening", f"{found.listen}, for {format_duration(found.up_s)}"),
             (
                 "cluster",
-                (f"{found.cluster}, {nodes}, {counted(found.wanted_copies or found.copies, 'copy')} wanted"),
+                (f"{found.cluster}, {nodes}, target of {counted(found.wanted_copies or found.copies, 'copy')}"),
             ),
-            *_log_facts(found),
+            *_log_fields(found),
             ("here", f"{chunks}, {format_size(found.bytes)} of {format_size(found.capacity)} offered"),
-            *([("held", _held(found))] if found.held.chunks else []),
-            ("room", _room(found)),
-            ("data folder", found.data_dir),
+            *([("held", _held_text(found))] if found.held.chunks else []),
+            ("free space", _free_space_text(found)),
+            ("data directory", found.data_dir),
         ]
     )
     for gap in found.gaps:
@@ -95,33 +99,33 @@ def _show_status(found: NodeStatus) -> None:
     if found.durability != "durable":
         out("! durability is relaxed: a power cut may lose files that were just stored")
     if found.damaged:
-        out(f"! {counted(found.damaged, 'damaged copy')} found on this node since its start, and set aside")
+        out(f"! {counted(found.damaged, 'damaged copy')} found and quarantined since this node started")
     if not found.recovery_confirmed and found.role == "full":
-        out(f"! the recovery sheet is in no safe place yet{ARROW}{KEEP_SHEET()}")
+        out(f"! the recovery sheet is not confirmed to be in a safe place{ARROW}{KEEP_SHEET()}")
 
 
-def _room(found: NodeStatus) -> str:
+def _free_space_text(found: NodeStatus) -> str:
     here = f"{format_size(found.free)} left"
-    if found.room.free_bytes < 0:  # an older node
+    if found.room.free_bytes < 0:  # older nodes do not report the cluster's free space
         return here
     taking = sum(peer.member_state == "joined" and peer.capacity > 0 and peer.free >= 0 for peer in found.peers)
     copies = "all copies" if taking >= found.copies else f"{taking} of {counted(found.copies, 'copy')}"
-    return f"{here} here; {format_size(found.room.free_bytes)} of files fit in the cluster, with {copies}"
+    return f"{here} here; the cluster has space for {format_size(found.room.free_bytes)} of files, with {copies}"
 
 
-def _held(found: NodeStatus) -> str:
+def _held_text(found: NodeStatus) -> str:
     hold = format_duration(found.held.hold_s)
-    return f"{format_size(found.held.bytes)} that the cluster ordered away; each chunk is freed after {hold}"
+    return f"{format_size(found.held.bytes)} of deleted chunks under the deletion hold; each is freed after {hold}"
 
 
-def _named(found: NodeStatus) -> str:
+def _node_label(found: NodeStatus) -> str:
     short = short_id(found.node)
     return short if found.name in ("", short) else f"{found.name} ({short})"
 
 
-def _log_facts(found: NodeStatus) -> list[tuple[str, str]]:
+def _log_fields(found: NodeStatus) -> list[tuple[str, str]]:
     if found.role != "full":  # a vault would show zeros, as if there were no leader and no files
-        return [("log", "known to full nodes only: ask one of them for files and the leader")]
+        return [("log", "known to full nodes only: query a full node to see the files and the leader")]
     voters = sum(peer.voter and peer.liveness in ("self", "up") for peer in found.peers)
     names = {peer.node: peer.name for peer in found.peers}
     leader = f"{names.get(found.leader) or short_id(found.leader)}, term {found.term}" if found.leader else "none known"
@@ -132,10 +136,10 @@ def _log_facts(found: NodeStatus) -> list[tuple[str, str]]:
     ]
 
 
-def _repairing(found: NodeStatus) -> list[tuple[str, str]]:
+def _repair_fields(found: NodeStatus) -> list[tuple[str, str]]:
     few = f"{counted(found.under_chunks, 'chunk')}, {format_size(found.under_bytes)}" if found.under_chunks else ""
-    facts = [("too few copies", few), ("repair", repair_in_words(found.repair))]
-    return [fact for fact in facts if fact[1]]
+    fields = [("under-replicated", few), ("repair", repair_in_words(found.repair))]
+    return [field for field in fields if field[1]]
 
 
 @click.command()
@@ -148,16 +152,17 @@ def _repairing(found: NodeStatus) -> list[tuple[str, str]]:
 def peers(
     action: str | None, node: str | None, for_s: float | None, only_operators: bool, as_json: bool, where: Where
 ) -> int:
-    """List the nodes of the cluster as one node sees them, or change its link to NODE (a name, or the beginning of an
-    id). The operators follow: their rights, who invited them, and when they were last seen (with --json only if
-    --operators is given).
+    """List the cluster's nodes as one node sees them, or control that node's connection to NODE.
 
-    'disconnect NODE' closes the link; both nodes dial again at once. 'ban NODE' makes the answering node refuse
-    NODE for a while and not dial it. 'allow NODE' or a restart of the answering node ends the ban. Meanwhile the
-    two nodes see each other as down. If most nodes do not hear a node for long, its copies are made elsewhere. A
-    ban is refused if the answering node could then not reach a majority of the voters.
+    NODE is a name or an id prefix. Below the nodes, the operators are listed with their permissions, who invited them,
+    and when they were last seen. With --json, operators are only listed if --operators is given.
 
-    Columns that do not fit the terminal (in a pipe: 80 columns) are left out; --json shows everything.
+    'disconnect NODE' closes the connection; both nodes reconnect immediately. 'ban NODE' makes the queried node reject
+    NODE and stop connecting to it, until the ban expires, 'allow NODE' is run, or the queried node restarts. During the
+    ban, the two nodes see each other as down. If most nodes cannot reach a node for a long time, its copies are rebuilt
+    on other nodes. A ban is refused if it would cut the queried node off from a majority of the voters.
+
+    Columns that do not fit the terminal (80 columns in a pipe) are omitted; --json shows everything.
     """
     if action is not None and node is None:
         raise click.UsageError(f"'peers {action}' needs a node; 'dfs-core peers' lists them")
@@ -171,18 +176,18 @@ def peers(
         found = await client.peers()
         if action is not None and node is not None:
             chosen = find_node(found, node, "dfs-core peers", await client.operators()).node
-            await _steer(client, action, chosen, BAN_S_DEFAULT if for_s is None else for_s)
+            await _control_connection(client, action, chosen, BAN_S_DEFAULT if for_s is None else for_s)
             found = [peer for peer in await client.peers() if peer.node == chosen]
         if as_json:
             out_json(*found)
         else:
             names = {peer.node: label_of(peer) for peer in found}
             out_table(
-                _TITLES,
+                _PEER_TITLES,
                 [_row(peer) for peer in found],
                 right=frozenset((6, 7, 8, 9)),
                 width=line_width(),
-                spare=_SPARE,
+                spare=_DROPPABLE_COLUMNS,
                 notes=[_notes(peer, names) for peer in found],
             )
             if action is None:
@@ -214,7 +219,7 @@ async def _show_operators(client: Client, *, as_json: bool) -> None:
     out_table(("OPERATOR", "ID", "CAN", "INVITED BY", "SEEN"), rows)
 
 
-async def _steer(client: Client, action: str, node: str, for_s: float) -> None:
+async def _control_connection(client: Client, action: str, node: str, for_s: float) -> None:
     if action == "disconnect":
         await client.disconnect_peer(node)
     elif action == "ban":
@@ -226,7 +231,8 @@ async def _steer(client: Client, action: str, node: str, for_s: float) -> None:
 def _row(peer: PeerStatus) -> tuple[str, ...]:
     state = peer.liveness if peer.member_state == "joined" else f"{peer.liveness}, {peer.member_state}"
     seen = "never" if peer.seen_s < 0 else f"{format_duration(peer.seen_s)} ago"
-    role = "witness" if peer.role == "vault" and not peer.capacity else peer.role  # it has no chunks, and only votes
+    # A witness stores no chunks; it only votes
+    role = "witness" if peer.role == "vault" and not peer.capacity else peer.role
     return (
         label_of(peer),
         short_id(peer.node),
@@ -242,22 +248,24 @@ def _row(peer: PeerStatus) -> tuple[str, ...]:
 
 
 def _notes(peer: PeerStatus, names: Mapping[str, str]) -> list[str]:
-    """Problems with the node, one line each, shown below its row."""
+    """Return the lines to show below a node's row: a ban, a connection error, a relay, nodes that cannot reach it."""
     banned = f"banned, ends in {format_duration(peer.banned_s)}" if peer.banned_s else ""
     via = f"reached through {names.get(peer.via, short_id(peer.via))}" if peer.via else ""
-    deaf = ", ".join(names.get(node, short_id(node)) for node in peer.unheard_by)
-    return list(filter(None, (banned, peer.error, via, f"not heard by {deaf}" if deaf else "")))
+    cut_off = ", ".join(names.get(node, short_id(node)) for node in peer.unheard_by)
+    return list(filter(None, (banned, peer.error, via, f"not reachable from {cut_off}" if cut_off else "")))
 
 
-LOOK_S = 1.0  # between two lines of progress
-STUCK_S = 20.0  # without progress, until a reason is looked for
-REPORTED_S = 2.5  # after so long, each node that is up has reported anew what it holds
+LOOK_S = 1.0  # interval between progress updates of `drain`
+STUCK_S = 20.0  # after this long without progress, `drain` points to `health`
+REPORTED_S = 2.5  # within this time, every reachable node has sent a fresh report of its chunks
 
 _LAYOUT_TITLES = ("NODE", "ROLE", "STATE", "ZONE", "CAPACITY", "HOLDS", "SHOULD HOLD", "CHUNKS")
 
-_NUMBERS = frozenset((4, 5, 6, 7))
+_NUMERIC_COLUMNS = frozenset((4, 5, 6, 7))
 
-LITTLE_PART = 0.05  # of all space: what cannot be used because nodes do not fill at the same time
+# Nodes do not all fill up at the same time, which leaves some space unusable. `layout` mentions that space only if it
+# exceeds this fraction of the total.
+UNUSABLE_FRACTION_MIN = 0.05
 
 
 @click.group(invoke_without_command=True)
@@ -274,50 +282,50 @@ def layout(ctx: click.Context, as_json: bool, where: Where) -> None:
 @json_option
 @node_options
 def show(as_json: bool, where: Where) -> int:
-    """Show the nodes with zone, capacity and state, and how much fits."""
+    """Show the zone, capacity and state of each node, and the usable capacity of the cluster."""
     return _show(as_json, where)
 
 
 def _show(as_json: bool, where: Where) -> int:
-    async def look(client: Client) -> int:
+    async def run(client: Client) -> int:
         found = await client.layout()
         if found.stale:
             say(STALE)
         if as_json:
             out_json(found)
             return 0
-        out_table(_LAYOUT_TITLES, [_node_row(node) for node in found.nodes], right=_NUMBERS)
+        out_table(_LAYOUT_TITLES, [_node_row(node) for node in found.nodes], right=_NUMERIC_COLUMNS)
         out("")
         out_facts(
             [
-                ("copies", f"{found.copies} wanted, unless 'dfs-core copies' lists another number"),
-                ("stored", f"{format_size(found.stored_bytes)} of {format_size(found.usable_bytes)} that fit"),
-                *_free(found),
+                ("copies", f"{found.copies} by default; 'dfs-core copies' lists the exceptions"),
+                ("stored", f"{format_size(found.stored_bytes)} of {format_size(found.usable_bytes)} usable"),
+                *_free_space_fields(found),
                 ("revision", f"{found.revision:,}"),
             ]
         )
         return 0
 
-    return with_client(where, look)
+    return with_client(where, run)
 
 
-def _free(found: LayoutFound) -> list[tuple[str, str]]:
-    """What still fits, and which nodes limit it if others have room that cannot be used."""
-    room = found.room
-    if room.free_bytes < 0:  # an older node
+def _free_space_fields(found: LayoutFound) -> list[tuple[str, str]]:
+    """Return the output rows for the cluster's free space, and for the nodes that limit it by filling up first."""
+    space = found.room
+    if space.free_bytes < 0:  # older nodes do not report the cluster's free space
         return []
-    facts = [("free", f"{format_size(room.free_bytes)} of files")]
-    if room.full and room.left_bytes > LITTLE_PART * room.offered_bytes:
-        names = ", ".join(label_of(node) for node in found.nodes if node.node in room.full)
-        facts.append(
-            ("limit", f"{names}: full then, while others have {format_size(room.left_bytes)} that cannot be used")
+    fields = [("free", f"{format_size(space.free_bytes)} of files")]
+    if space.full and space.left_bytes > UNUSABLE_FRACTION_MIN * space.offered_bytes:
+        names = ", ".join(label_of(node) for node in found.nodes if node.node in space.full)
+        fields.append(
+            ("limit", f"{names} will fill up first, leaving {format_size(space.left_bytes)} unusable on other nodes")
         )
-    return facts
+    return fields
 
 
 def _state_of(node: LayoutNode) -> str:
     state = node.state if node.up else f"{node.state}, not running"
-    return f"{state}, away up to {format_duration(node.away_s)}" if node.away_s else state
+    return f"{state}, may be offline for {format_duration(node.away_s)}" if node.away_s else state
 
 
 def _node_row(node: LayoutNode) -> tuple[str, ...]:
@@ -336,14 +344,14 @@ def _node_row(node: LayoutNode) -> tuple[str, ...]:
 @layout.command("set")
 @click.argument("node", type=NODE)
 @click.option("--zone", help="Failure zone of the node; '' for none.")
-@click.option("--capacity", type=CAPACITY, help="Space that the node offers, like 500G.")
+@click.option("--capacity", type=CAPACITY, help="Disk space that the node offers, like 500G.")
 @click.option(
     "--away",
     metavar="DURATION",
     type=ABSENCE,
-    help="The node comes and goes: it is not missed while it is away for less than this, like 3d. 'no' ends this.",
+    help="Mark the node as intermittent: it may be offline for this long, like 3d. 'no' undoes this.",
 )
-@click.option("--witness/--no-witness", default=None, help="Whether a vault votes if there are only two full nodes.")
+@click.option("--witness/--no-witness", default=None, help="Let this vault vote if there are only two full nodes.")
 @yes_option
 @json_option
 @node_options
@@ -357,9 +365,10 @@ def set_node(
     as_json: bool,
     where: Where,
 ) -> int:
-    """Change NODE (its name or the beginning of its id), after showing what will move.
+    """Change the layout settings of NODE (a name or an id prefix), after a preview of the data that will move.
 
-    A node with --away does not vote. The others hold all wanted copies without it, and it has its share in addition.
+    A node with --away is intermittent, like a laptop. It does not vote. The other nodes hold the target number of
+    copies without it, and it holds its share of the chunks as extra copies.
 
     With --json, the preview is printed and nothing is changed unless --yes is given.
     """
@@ -371,7 +380,7 @@ def set_node(
         chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
         edit = _member_change(chosen.node, zone, capacity, away_s=away, witness=witness)
         if await confirm_change(client, [edit], yes=yes, as_json=as_json) and not as_json:
-            out(f"{label_of(chosen)} is changed; the cluster moves chunks in the background")
+            out(f"updated {label_of(chosen)}; the cluster moves chunks in the background")
         return 0
 
     return with_client(where, change)
@@ -379,21 +388,21 @@ def set_node(
 
 @click.command()
 @click.argument("node", type=NODE)
-@click.option("--undo", is_flag=True, help="End draining; the node stores chunks again.")
+@click.option("--undo", is_flag=True, help="Cancel draining; the node stores chunks again.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until all chunks are moved.")
 @yes_option
 @with_node
 async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool) -> None:
-    """Move all chunks off NODE (its name or the beginning of its id), and report when it can be removed.
+    """Move all chunks off NODE (a name or an id prefix), and report when it can be removed.
 
-    The node keeps its copies until other nodes have them, so nothing is lost if it stops earlier. Interrupting this
-    command does not end draining: run it again to continue watching, or with --undo to end it.
+    The node keeps its copies until other nodes have them, so nothing is lost if it stops early. Draining continues if
+    you interrupt this command: run it again to watch the progress, or with --undo to cancel draining.
     """
     found = await decision_of(client, client.layout())
     chosen = find_node(found.nodes, node, "dfs-core layout", await client.operators())
-    wanted = "joined" if undo else "draining"
-    if chosen.state != wanted and not await confirm_change(
-        client, [_member_change(chosen.node, state=wanted)], yes=yes, as_json=False
+    target_state = "joined" if undo else "draining"
+    if chosen.state != target_state and not await confirm_change(
+        client, [_member_change(chosen.node, state=target_state)], yes=yes, as_json=False
     ):
         return
     if undo:
@@ -401,19 +410,22 @@ async def drain(client: Client, node: str, undo: bool, no_wait: bool, yes: bool)
     elif no_wait:
         out(f"{label_of(chosen)} is draining; 'dfs-core layout' shows the progress")
     else:
-        await _watch(client, chosen.node)
+        await _watch_drain(client, chosen.node)
         out(f"{label_of(chosen)} is empty and can be removed: 'dfs-core remove {label_of(chosen)}'")
 
 
-async def _watch(client: Client, node: str) -> None:
-    """Report the progress until the node has no referenced chunks."""
+async def _watch_drain(client: Client, node: str) -> None:
+    """Print the progress of a drain until the node holds no referenced chunks.
+
+    Raises InvalidInput if another command cancels the drain or removes the node.
+    """
     progress, status = DrainRate(), StatusLine()
     empty_since = math.inf
     while True:
         layout = await client.layout()
         found = next((each for each in layout.nodes if each.node == node), None)
         if found is None or found.state != "draining":
-            raise InvalidInput("draining was ended by another command")
+            raise InvalidInput("draining was cancelled by another command")
         left = found.held_chunks if found.held_chunks >= 0 else found.chunks
         now = time.monotonic()
         empty_since = min(empty_since, now) if left == 0 else math.inf
@@ -426,18 +438,17 @@ async def _watch(client: Client, node: str) -> None:
 
 
 def _why_not_removable(found: LayoutFound) -> str:
-    """Why a draining node must keep its copies; empty if it need not. Too few other nodes may be left for all
-    copies.
-    """
+    """Return a note that too few other nodes remain to take over a draining node's copies, or "" if enough remain."""
     others = sum(
-        each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s)  # a laptop may be away for long
+        # An offline laptop may not return soon
+        each.state == "joined" and each.capacity > 0 and (each.up or not each.away_s)
         for each in found.nodes
     )
     if others >= found.copies:
         return ""
     left = counted(others, "other node")
-    fact = f"; the rest must stay: {found.copies} copies are wanted, but only {left} can store chunks"
-    return advised(fact, ADD())
+    reason = f"; these cannot be moved: the target is {found.copies} copies, but only {left} can store chunks"
+    return advised(reason, ADD())
 
 
 class _Sample(NamedTuple):
@@ -446,33 +457,39 @@ class _Sample(NamedTuple):
 
 
 class DrainRate:
-    """The rate of draining, from the number of chunks left at each look."""
+    """Estimates the speed of a drain from periodic samples of the number of chunks left."""
 
     def __init__(self) -> None:
-        self._looks: list[_Sample] = []
+        self._samples: list[_Sample] = []
 
     def line(self, left: int, now: float) -> str:
-        """What is left, at what rate, and the remaining time."""
+        """Record that `left` chunks remain at time `now`, and return a progress line with rate and remaining time.
+
+        A negative `left` means that the chunks are still being counted.
+        """
         if left >= 0:
-            self._looks = [*self._looks[-29:], _Sample(now, left)]
+            self._samples = [*self._samples[-29:], _Sample(now, left)]
         if left < 0:
             return "still counting the chunks that are left"
-        first = self._looks[0]
+        first = self._samples[0]
         rate = (first.left - left) / (now - first.at) if now > first.at else 0.0
-        going = f", {rate:.1f} per second, about {format_duration(left / rate)} left" if rate > 0 else ""
-        return f"{counted(left, 'chunk')} left{going}"
+        estimate = f", {rate:.1f} per second, about {format_duration(left / rate)} left" if rate > 0 else ""
+        return f"{counted(left, 'chunk')} left{estimate}"
 
     @property
     def stuck(self) -> str:
-        """What to do if nothing has been moved for a while."""
-        looks = self._looks
-        if not looks or looks[-1].at - looks[0].at < STUCK_S or looks[-1].left < looks[0].left:
+        """A hint to append to the progress line if no chunk has moved for `STUCK_S` seconds, otherwise ""."""
+        samples = self._samples
+        if not samples or samples[-1].at - samples[0].at < STUCK_S or samples[-1].left < samples[0].left:
             return ""
-        return "; none was moved for a while: 'dfs-core health' says why"
+        return "; no chunk has moved for a while: 'dfs-core health' shows why"
 
 
 async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes: bool, as_json: bool) -> bool:
-    """Show a preview, ask, and make the change. False: it was not made."""
+    """Preview a layout change, ask the user to confirm it, and apply it. Return whether it was applied.
+
+    Raises InvalidInput if the cluster refuses the change.
+    """
     found = await decision_of(client, client.preview_layout(changes))
     if as_json:
         out_json(found)
@@ -490,12 +507,12 @@ async def confirm_change(client: Client, changes: Sequence[MemberChange], *, yes
 
 
 def show_preview(found: LayoutPreviewed, named: Callable[[str], str]) -> None:
-    """Print the effects of a change. `named` returns the name of a node."""
-    facts = [(name, text) for name, text, _ in (*effects_of(found), *changed_shares(found, named))]
-    out_facts(facts)
+    """Print the effects of a layout change. `named` maps a node id to the node's name."""
+    fields = [(name, text) for name, text, _ in (*effects_of(found), *changed_shares(found, named))]
+    out_facts(fields)
 
 
-START_S = 15.0  # a node that was started just before, as in 'dfs-core node & dfs-core invite'
+START_S = 15.0  # how long `invite` waits for a starting node, as in 'dfs-core node & dfs-core invite'
 
 
 @click.command()
@@ -505,19 +522,19 @@ START_S = 15.0  # a node that was started just before, as in 'dfs-core node & df
     default="full",
     show_default=True,
     help=(
-        "full: stores and returns files. vault: keeps encrypted chunks, for a place that you do not trust. witness: "
-        "only votes, for clusters of two. operator: a person who uses the cluster from elsewhere."
+        "full: stores and serves files. vault: holds only encrypted chunks, for an untrusted machine. witness: "
+        "only votes, for clusters of two nodes. operator: a person who uses the cluster from another machine."
     ),
 )
 @click.option(
     "--can",
     type=click.Choice(["read", "store", "manage"]),
     help=(
-        "What an operator may do: read; store, which adds new versions and deletes none for good; or manage "
+        "Permissions of an operator: read; store (add versions, but delete nothing permanently); or manage "
         "(everything, the default)."
     ),
 )
-@click.option("--expires", type=DURATION, default="1h", show_default=True, help="How long the invitation can be used.")
+@click.option("--expires", type=DURATION, default="1h", show_default=True, help="How long the invitation is valid.")
 @click.option(
     "--count",
     type=WholeNumber(1, 100),
@@ -525,27 +542,25 @@ START_S = 15.0  # a node that was started just before, as in 'dfs-core node & df
     show_default=True,
     help=("Number of invitations, each for one new node."),
 )
-@click.option(
-    "--no-address", is_flag=True, help=("Leave out the addresses, for a machine on the same local network (mDNS).")
-)
+@click.option("--no-address", is_flag=True, help=("Omit the addresses; a machine on the local network uses mDNS."))
 @json_option
 @node_options
 def invite(
     role: str, can: str | None, expires: float, count: int, no_address: bool, as_json: bool, where: Where
 ) -> int:
-    """Print an invitation: one line that lets one new node join once (--count prints several).
+    """Print a single-use invitation that lets a new node join the cluster (--count prints several).
 
-    The line is a secret until it is used. On the new machine, run 'dfs-core join LINE', or 'dfs-core join -' to pass
-    the line on standard input, where other users of that machine cannot see it. A node that is just starting is waited
-    for.
+    Keep the invitation secret until it is used. On the new machine, run 'dfs-core join INVITATION'. To hide it from
+    other users of that machine, run 'dfs-core join -' and pass it on standard input. If the inviting node is still
+    starting, this command waits for it.
     """
 
     if can and role != "operator":
-        raise click.UsageError("--can limits operators: add --role operator")
+        raise click.UsageError("--can only applies to operators: add --role operator")
 
-    async def ask(client: Client) -> int:
+    async def run(client: Client) -> int:
         if not no_address:
-            await _say_who_can_join(client)
+            await _report_who_can_join(client)
         for _ in range(count):
             invited = await client.invite(role, expires, not no_address, can or "")
             if as_json:
@@ -554,10 +569,12 @@ def invite(
                 out(invited.line)
         if not as_json:
             each = "" if count == 1 else "each "
-            say(f"{each}for one {role} node, within {format_duration(expires)}: dfs-core join LINE")
+            say(
+                f"{each}valid for one {role} node, for {format_duration(expires)}: run 'dfs-core join INVITATION' there"
+            )
         return 0
 
-    return with_client(where, ask, patience_s=START_S)
+    return with_client(where, run, patience_s=START_S)
 
 
 def _member_change(
@@ -573,27 +590,31 @@ def _member_change(
     return MemberChange(node, zone, capacity, state, away_s, witness)
 
 
-async def _say_who_can_join(client: Client) -> None:
-    """Say from where the addresses in the invitation can be used, as far as they tell."""
-    from dfs_core.model.member import only_here, only_near  # other verbs start faster without it
+async def _report_who_can_join(client: Client) -> None:
+    """Report which machines can use the invitation, judging by whether the node's addresses are local or public."""
+    from dfs_core.model.member import only_here, only_near  # other commands start faster without it
 
     status = await client.status()
     addresses = status.advertise or [status.listen]
     if not all(only_here(address) for address in addresses):
-        far = [address for address in addresses if not only_near(address)]
-        if far:
-            say(f"not checked from here: whether routers and firewalls let others in at {', '.join(far)}")
+        public = [address for address in addresses if not only_near(address)]
+        if public:
+            say(f"make sure that routers and firewalls let other machines reach {', '.join(public)}")
             return
         others = [peer for peer in status.peers if peer.liveness == "up" and peer.role == "full"]
         better = [
-            f"{label_of(peer)} ({far[0]})" for peer in others if (far := [*filterfalse(only_near, peer.addresses)])
+            f"{label_of(peer)} ({public[0]})"
+            for peer in others
+            if (public := [*filterfalse(only_near, peer.addresses)])
         ]
         elsewhere = (
-            f"invite them on {better[0]}" if better else "see 'Several homes' in setting-up.md of the documentation"
+            f"run 'dfs-core invite' on {better[0]}"
+            if better
+            else "see 'Several homes' in setting-up.md of the documentation"
         )
         say(
-            f"for machines on the same network or VPN, where {', '.join(addresses)} leads to this node; "
-            f"for others, {elsewhere}"
+            f"this invitation works on the same network or VPN, where {', '.join(addresses)} reaches this node; "
+            f"for other machines, {elsewhere}"
         )
         return
     if local_cluster_of(Path(status.data_dir)) is not None:
@@ -606,7 +627,7 @@ async def _say_who_can_join(client: Client) -> None:
     else:
         say(
             f"other machines cannot use this invitation, because the node only has the address {', '.join(addresses)}:"
-            " start it with --listen 0.0.0.0:PORT, or set the address for others with --advertise HOST:PORT"
+            " start it with --listen 0.0.0.0:PORT, or set its public address with --advertise HOST:PORT"
         )
 
 
@@ -616,10 +637,10 @@ async def _say_who_can_join(client: Client) -> None:
 @yes_option
 @node_options
 def remove(node: str, force: bool, yes: bool, where: Where) -> int:
-    """Remove NODE (its name or the beginning of its id) from the cluster permanently.
+    """Remove NODE (a name or an id prefix) from the cluster permanently.
 
-    First shows what moves and what is at risk, and asks. NODE may also be an operator; an unknown name lists
-    the operators.
+    Shows which data will move and which is at risk, and then asks for confirmation. NODE may also be an operator. If
+    the name is unknown, the error lists the operators.
     """
 
     from dfs_core.model.node_names import clean_name
@@ -627,55 +648,58 @@ def remove(node: str, force: bool, yes: bool, where: Where) -> int:
     if clean_name(node) != node and not set(node.lower()) <= set("0123456789abcdef"):
         raise InvalidInput(f"{node!r} is not a node ('dfs-core peers' lists them); to remove a key, use 'dfs-core rm'")
 
-    async def take_off(client: Client) -> int:
+    async def run(client: Client) -> int:
         peers = await client.peers()
         everyone: list[Named] = [*peers, *await client.operators()]
         matching = nodes_named(everyone, node)
-        # The node looks for an operator itself: its error lists them.
+        # Any other name is passed to the node, which looks for an operator and lists them all if none matches.
         chosen = only_one(matching, node) if any(peer in matching for peer in peers) else None
-        member, called = (chosen.node, label_of(chosen)) if chosen else (node, node)
-        left = "no node accepts it any more"
+        member, label = (chosen.node, label_of(chosen)) if chosen else (node, node)
+        aftermath = "all nodes now reject it"
         if chosen:
             preview = await decision_of(client, client.preview_layout([_member_change(member, state="removed")]))
             show_preview(preview, await names_of(client))
-            left = "its process ends by itself, and its data folder can be deleted"
+            aftermath = "its process exits automatically, and its data directory can be deleted"
             if preview.lost_chunks or preview.at_risk_chunks:
-                left = (
-                    "its process ends by itself. Keep its disk until 'dfs-core health' says HEALTHY: copies of its"
-                    " chunks are missing elsewhere"
+                aftermath = (
+                    "its process exits automatically. Keep its disk until 'dfs-core health' says HEALTHY: some of its"
+                    " chunks have too few copies on other nodes"
                 )
-            called = called if called == short_id(member) else f"{called} ({short_id(member)})"
+            label = label if label == short_id(member) else f"{label} ({short_id(member)})"
         else:
-            await _say_what_ends(client, node)
-        if not yes and not confirmed(f"Remove {called} from the cluster permanently?"):
+            await _report_revocations(client, node)
+        if not yes and not confirmed(f"Remove {label} from the cluster permanently?"):
             out("not confirmed: nothing was changed")
             return 0
         await decision_of(client, client.remove_member(member, force))
-        out(f"removed {called}; {left}")
+        out(f"removed {label}; {aftermath}")
         return 0
 
-    return with_client(where, take_off)
+    return with_client(where, run)
 
 
-async def _say_what_ends(client: Client, node: str) -> None:
-    """Say what an operator has created, since most of it ends with the operator."""
+async def _report_revocations(client: Client, node: str) -> None:
+    """List the invitations, operators and access keys that are revoked together with the operator named `node`.
+
+    Also warn about the nodes that the operator invited, since they remain members.
+    """
     operators = await client.operators()
-    ended = [one.node for one in nodes_named(operators, node)]
-    if len(ended) != 1:  # the node says why
+    removed = [one.node for one in nodes_named(operators, node)]
+    if len(removed) != 1:  # unknown or ambiguous: the removal request will report the error
         return
-    for creator in ended:  # grows meanwhile
-        ended += [one.node for one in operators if one.invited_by == creator]
-    say("with this operator end all invitations that it has created and nobody has used")
+    for creator in removed:  # the list grows during the loop, which makes the search transitive
+        removed += [one.node for one in operators if one.invited_by == creator]
+    say("removing this operator also revokes all unused invitations that it created")
     for one in operators:
-        if one.node in ended[1:]:
-            say(f"with it ends the operator {one.name}, whom it invited")
+        if one.node in removed[1:]:
+            say(f"this also removes the operator {one.name}, whom it invited")
     for key in await client.list_access():
-        if key.made_by in ended:
-            say(f"with it ends the access key {key.access_key_id} of {key.name}")
+        if key.made_by in removed:
+            say(f"this also revokes the access key {key.access_key_id} ({key.name})")
     for peer in await client.peers():
-        if peer.invited_by in ended:
+        if peer.invited_by in removed:
             say(
-                f"it also invited the {peer.role} node {label_of(peer)}, which stays: if you do not know it, run"
+                f"it invited the {peer.role} node {label_of(peer)}, which remains: if you do not recognise it, run"
                 f" 'dfs-core drain {label_of(peer)}', then remove it, too"
             )
 
@@ -685,9 +709,9 @@ async def _say_what_ends(client: Client, node: str) -> None:
 @click.argument("name")
 @with_node
 async def rename(client: Client, node: str, name: str) -> None:
-    """Give NODE (its name or the beginning of its id) another NAME.
+    """Rename NODE (a name or an id prefix) to NAME.
 
-    Names are for people: commands accept them wherever they accept an id. The node must be running. ('dfs-core mv'
-    renames a key.)
+    Commands accept a node's name wherever they accept its id. The node must be running. To rename a key, use 'dfs-core
+    mv'.
     """
     await client.rename_node(node, name)

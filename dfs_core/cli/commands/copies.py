@@ -1,4 +1,4 @@
-"""`dfs-core copies`: how many copies the files of a folder have."""
+"""`dfs-core copies`: show and set the number of copies (the replication factor) per folder."""
 
 from __future__ import annotations
 
@@ -23,20 +23,21 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("folder", required=False, default="", type=KEY)
 @click.argument("number", required=False, type=WholeNumber(1, COPIES_MAX))
-@click.option("--default", is_flag=True, help="Take the number back: that of the folder above counts, or the setting.")
+@click.option("--default", is_flag=True, help="Reset FOLDER to inherit from its parent or the setting 'copies'.")
 @yes_option
 @json_option
 @with_node
 async def copies(client: Client, folder: str, number: int | None, default: bool, yes: bool, as_json: bool) -> int:
-    """Show how many copies files have, or give a folder a NUMBER of its own.
+    """Show the number of copies of each folder, or set it to NUMBER for FOLDER.
 
-    Files with 2 copies survive the loss of one node and take less space than with 3. With 1, they are lost with a disk:
-    for what can be had again. FOLDER can also be a single file. The nearest folder counts, also for what is moved or
-    copied into it, and the setting 'copies' for all other files. Files that are stored already get more copies or fewer
-    in the background.
+    With 2 copies, files survive the loss of one node and take less space than with 3. With 1 copy, a disk failure loses
+    them, so use it only for files that you can get again. FOLDER can also be a single file.
+
+    A file uses the number of its nearest parent folder that has one, even if the file was moved or copied there. All
+    other files use the setting 'copies'. Copies of existing files are added or removed in the background.
     """
     if default and (number or not folder):
-        raise InvalidInput("--default takes the number of a folder back: 'dfs-core copies FOLDER --default'")
+        raise InvalidInput("--default needs a folder and no number: 'dfs-core copies FOLDER --default'")
     found = await decision_of(client, client.copies(folder))
     if folder and (number or default):
         effect = "" if yes else await change_of_copies(client, folder, number or 0)
@@ -46,7 +47,7 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
         await decision_of(client, client.set_copies(found.folders[0].path, number or 0))
         found = msgspec.structs.replace(await client.copies(folder), counting=False)
     elif folder.isdecimal() and not found.folders[0].files:
-        raise InvalidInput(f"for all files, use 'dfs-core settings copies {folder}', for a folder name it first")
+        raise InvalidInput(f"name a folder before the number, or use 'dfs-core settings copies {folder}' for all files")
     if found.stale:
         say(STALE)
     if as_json:
@@ -54,7 +55,7 @@ async def copies(client: Client, folder: str, number: int | None, default: bool,
     else:
         out_table(("FOLDER", "COPIES", "STORED", "ON DISK"), map(_row, found.folders), right=frozenset((1, 2, 3)))
     if found.counting:
-        say("a number was changed a moment ago: copies are still being made or deleted for it")
+        say("the number of copies changed recently; copies are still being added or removed")
     return 0
 
 

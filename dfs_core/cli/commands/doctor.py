@@ -1,4 +1,4 @@
-"""`dfs-core doctor`: looks for everything that makes a node unreliable, and says what to do."""
+"""`dfs-core doctor`: diagnose a node, its machine and its connections, and suggest a fix for each problem."""
 
 from __future__ import annotations
 
@@ -57,13 +57,18 @@ if TYPE_CHECKING:
 
 State = Literal["ok", "note", "wrong"]
 
-CLOCK_MS = 5_000  # S3 clients are refused after 15 minutes; dates of versions are confusing much earlier
-SLOW_SYNC_S = 0.1
-LITTLE_ROOM = 0.05  # of the disk
+# Tolerated clock skew. S3 requests only fail beyond 15 minutes, but the timestamps of versions become confusing much
+# earlier.
+CLOCK_SKEW_MAX_MS = 5_000
+SLOW_FSYNC_S = 0.1
+LOW_SPACE_FRACTION = 0.05  # warn below this fraction of the disk's size
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """One check. `state`: `ok`, `note` (worth knowing) or `wrong`. `advice`: what to do, or empty."""
+    """The result of one check.
+
+    `state` is "ok", "note" (worth knowing) or "wrong" (a problem). `advice` is the suggested fix, and may be empty.
+    """
 
     check: str
     state: State
@@ -75,12 +80,12 @@ class Finding(msgspec.Struct, frozen=True):
 @json_option
 @node_options
 def doctor(as_json: bool, where: Where) -> int:
-    """Check this machine's node and its links to the others, and say what to do about each problem.
+    """Check this machine's node and its connections to the other nodes, and suggest a fix for each problem.
 
-    Checks clock, disk, file system, ports, versions, the reachability of each node, the recovery sheet and the service.
-    Without a running node, only this machine is checked. Exit code 1 if something is wrong.
+    Checks the clock, disk, file system, ports, versions, reachability of each node, recovery sheet and service. If the
+    node is not running, only the machine is checked. The exit code is 1 if a problem is found.
     """
-    findings = [*_findings(where), *_queue(), *_folders()]
+    findings = [*_findings(where), *_check_queue(), *_check_synced_folders()]
     for finding in findings:
         if as_json:
             out_json(finding)
@@ -97,163 +102,179 @@ def _show(finding: Finding) -> None:
 
 
 def _findings(where: Where) -> list[Finding]:
-    async def ask(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None]:
+    async def query(client: Client) -> tuple[NodeStatus, list[MemberExamined] | None]:
         status = await client.status()
         try:
             return status, await client.examine()
-        except DfsError:  # an older node does not know this question
+        except DfsError:  # older nodes do not support this request
             return status, None
 
     try:
-        status, members = with_client(where, ask)
+        status, members = with_client(where, query)
     except NodeNotRunning as error:
-        return [Finding("node", "wrong", "it is not running", str(error)), *_stopped(where)]
-    findings = [*_node(status), *_members(status, members)]
+        return [Finding("node", "wrong", "the node is not running", str(error)), *_check_stopped_node(where)]
+    findings = [*_check_node(status), *_check_members(status, members)]
     if where.elsewhere:
         return findings
-    return findings + _machine(Path(status.data_dir), status)
+    return findings + _check_machine(Path(status.data_dir), status)
 
 
 # -- a running node
 
 
-def _node(status: NodeStatus) -> Iterator[Finding]:
+def _check_node(status: NodeStatus) -> Iterator[Finding]:
     yield Finding("node", "ok", f"{status.name}, {status.role}, running for {format_duration(status.up_s)}")
-    facts, steps = map(fact_of, status.reasons), [*filter(None, map(steps_of, status.reasons))]
+    causes, steps = map(fact_of, status.reasons), [*filter(None, map(steps_of, status.reasons))]
     if status.under_chunks and status.role == "full":
         steps.append(NAME_FILES())
     yield Finding(
-        "files", _worse(status.health != "HEALTHY"), "; ".join((status.health, *facts)), "; ".join(dict.fromkeys(steps))
+        "files",
+        _wrong_if(status.health != "HEALTHY"),
+        "; ".join((status.health, *causes)),
+        "; ".join(dict.fromkeys(steps)),
     )
     for alarm in status.alarms:
         yield Finding("node", "wrong", alarm)
     if status.damaged:
-        damaged = f"{counted(status.damaged, 'damaged copy')} found since the start, and replaced"
+        damaged = f"{counted(status.damaged, 'damaged copy')} found and replaced since the node started"
         yield Finding("disk errors", "wrong", damaged, REPLACE_DISK())
     else:
-        yield Finding("disk errors", "ok", "no damaged copy found since the start")
+        yield Finding("disk errors", "ok", "no damaged copy found since the node started")
     if status.durability != "durable":
-        yield Finding("durability", "note", "it is relaxed: a power cut may lose files that were just stored")
+        yield Finding("durability", "note", "durability is relaxed: a power cut may lose files that were just stored")
     if status.role == "vault":
         holds = status.held.hold_s > 0
         text = (
-            f"what the cluster orders away stays restorable for {format_duration(status.held.hold_s)}"
+            f"chunks that the cluster deletes can be restored for {format_duration(status.held.hold_s)}"
             if holds
-            else "whoever controls the cluster can delete the files here at once"
+            else "no deletion hold: anyone who controls the cluster can delete this vault's data immediately"
         )
         advice = "" if holds else HOLD(file=f"{status.data_dir}/node.toml")
         yield Finding("hold", "ok" if holds else "note", text, advice)
     if status.role == "full":
         safe = status.recovery_confirmed
-        text = "it is in a safe place" if safe else "nobody has confirmed that it is in a safe place"
+        text = "the sheet is in a safe place" if safe else "the sheet is not confirmed to be in a safe place"
         advice = "" if safe else KEEP_SHEET()
-        yield Finding("recovery sheet", _worse(not safe), text, advice)
+        yield Finding("recovery sheet", _wrong_if(not safe), text, advice)
 
 
-def _members(status: NodeStatus, members: list[MemberExamined] | None) -> Iterator[Finding]:
+def _check_members(status: NodeStatus, members: list[MemberExamined] | None) -> Iterator[Finding]:
     versions = {peer.version for peer in status.peers if peer.version}
     if len(versions) > 1:
         mixed = f"nodes run {' and '.join(sorted(versions))}"
-        yield Finding("versions", "note", mixed, UPGRADE(it="the older ones when you are satisfied"))
+        yield Finding("versions", "note", mixed, UPGRADE(it="the older nodes once the new version works for you"))
     else:
         yield Finding("versions", "ok", f"all nodes run {status.version}")
     if members is None:
-        yield Finding("links", "note", "this node runs a dfs that cannot check them", UPGRADE(it="it"))
+        yield Finding("links", "note", "this node's version of dfs cannot check its connections", UPGRADE(it="it"))
         return
     if not members:
         yield Finding("links", "note", "there is no other node", ADD_TWO())
         return
-    yield from _copies(status, members)
-    yield from _votes(status, members)
-    yield from _habits(status, members)
-    away = [member for member in members if member.error and not member.away_s]
-    for member in away:
+    yield from _check_copies(status, members)
+    yield from _check_voters(status, members)
+    yield from _check_often_offline(status, members)
+    offline = [member for member in members if member.error and not member.away_s]
+    for member in offline:
         usual = START(it="it") + (f"; {REPLACE(it='it')}" if status.leader else "")
         text = f"{member.name} cannot be reached: {fact_of(member.error)}"
         yield Finding("links", "wrong", text, steps_of(member.error) or usual)
-    if not away:
-        guests = [member.name for member in members if member.error]
-        expected = f"; away, as expected of them: {', '.join(guests)}" if guests else ""
-        yield Finding("links", "ok", f"{counted(len(members) - len(guests), 'other node')} reachable{expected}")
-    yield from _ports(status, [member for member in members if member.asked])
-    yield from _clocks(status, [member for member in members if member.asked])
+    if not offline:
+        intermittent = [member.name for member in members if member.error]
+        expected = f"; intermittent nodes that are offline: {', '.join(intermittent)}" if intermittent else ""
+        yield Finding("links", "ok", f"{counted(len(members) - len(intermittent), 'other node')} reachable{expected}")
+    yield from _check_ports(status, [member for member in members if member.asked])
+    yield from _check_clocks(status, [member for member in members if member.asked])
 
 
-def _habits(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
-    """Who comes and goes should not vote. Of three voters, two would be left, and both would have to be there."""
+def _check_often_offline(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
+    """Yield a note for each node that is often offline but is not marked as intermittent.
+
+    An intermittent node does not vote. If that would leave two of three voters, both would have to be online at all
+    times, so the advice is to add another voter first.
+    """
     voters = [peer for peer in status.peers if peer.voter]
     for member in members:
         if member.often_away and not member.away_s:
-            text = f"{member.name} often goes and comes back, and the others then make its copies"
+            text = f"{member.name} is often offline, and each time other nodes rebuild its copies"
             leaves_two = len(voters) == 3 and all(peer.role == "full" for peer in voters)
-            first = (_another_voter(status),) if leaves_two else ()
+            first = (_add_voter_advice(status),) if leaves_two else ()
             yield Finding("presence", "note", text, "; ".join((*first, LET_GO(node=member.name))))
 
 
-def _another_voter(status: NodeStatus) -> str:
+def _add_voter_advice(status: NodeStatus) -> str:
     vaults = (peer.name for peer in status.peers if peer.role == "vault" and peer.liveness in ("self", "up"))
     vault = next(vaults, "")
     return LET_VOTE(vault=vault) if vault else ADD_WITNESS()
 
 
-def _copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
-    """What `health` does not say before there are files."""
-    guests = {member.node for member in members if member.away_s}
-    storing = [peer for peer in status.peers if peer.capacity > 0 and peer.node not in guests]
+def _check_copies(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
+    """Yield a note if the target is a single copy, or more copies than there are nodes to hold them.
+
+    `health` does not report this while the cluster has no files.
+    """
+    intermittent = {member.node for member in members if member.away_s}
+    storing = [peer for peer in status.peers if peer.capacity > 0 and peer.node not in intermittent]
     if len(storing) < 2 or any(peer.member_state != "joined" or peer.liveness == "down" for peer in storing):
         return
     if status.wanted_copies == 1:
         yield Finding("copies", "note", "each file is on one node only", MORE_COPIES(copies=min(len(storing), 3)))
     elif len(storing) < status.wanted_copies and status.health == "HEALTHY":
-        text = f"{status.wanted_copies} of each chunk are wanted, but only {len(storing)} nodes store chunks"
+        text = f"the target is {status.wanted_copies} copies of each chunk, but only {len(storing)} nodes store chunks"
         yield Finding("copies", "note", text, ADD_OR_FEWER(copies=len(storing)))
 
 
-def _votes(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
-    """Vaults that do not vote do not know who does."""
-    guests = {member.node for member in members if member.away_s}
-    full = [peer for peer in status.peers if peer.role == "full" and peer.node not in guests]
+def _check_voters(status: NodeStatus, members: list[MemberExamined]) -> Iterator[Finding]:
+    """Yield a note if two full nodes are the only voters, so that writes stop when either is offline.
+
+    A vault that does not vote does not know the voters, and so yields nothing.
+    """
+    intermittent = {member.node for member in members if member.away_s}
+    full = [peer for peer in status.peers if peer.role == "full" and peer.node not in intermittent]
     if len(full) == sum(peer.voter for peer in status.peers) == 2:
-        text = "nothing can be stored while one of the two full nodes is away"
-        yield Finding("votes", "note", text, _another_voter(status))
+        text = "nothing can be stored while one of the two full nodes is offline"
+        yield Finding("votes", "note", text, _add_voter_advice(status))
 
 
-def _ports(status: NodeStatus, asked: list[MemberExamined]) -> Iterator[Finding]:
-    places = ", ".join(status.advertise or [status.listen])
-    deaf = [member for member in asked if member.no_way_back]
+def _check_ports(status: NodeStatus, responders: list[MemberExamined]) -> Iterator[Finding]:
+    addresses = ", ".join(status.advertise or [status.listen])
+    one_way = [member for member in responders if member.no_way_back]
     port, settings = status.listen.rpartition(":")[2], Path(status.data_dir) / "node.toml"
-    if deaf:  # they were asked over a link, so this node has dialled them, or another one relays
-        names = ", ".join(member.name for member in deaf)
-        text = f"connected, but {names} cannot dial this node: {deaf[0].no_way_back}"
+    if one_way:  # they responded, so this node connected to them or another node relays
+        names = ", ".join(member.name for member in one_way)
+        text = f"connected, but {names} cannot open a connection to this node: {one_way[0].no_way_back}"
         yield Finding("port", "note", text, OPEN_PORT(port=port, file=settings))
-    if through := [member for member in asked if member.forwarded]:
+    if through := [member for member in responders if member.forwarded]:
         names = ", ".join(member.name for member in through)
-        text = f"{names} can only reach this node at {through[0].forwarded}, which the provider may change at any time"
+        text = f"{names} can only reach this node at {through[0].forwarded}, which your ISP may change at any time"
         yield Finding("port", "note", text, NAME_ADDRESS())
-    elif asked and not deaf:
-        yield Finding("port", "ok", f"others reach this node at {places}")
+    elif responders and not one_way:
+        yield Finding("port", "ok", f"other nodes reach this node at {addresses}")
 
 
-def _clocks(status: NodeStatus, asked: list[MemberExamined]) -> Iterator[Finding]:
-    """Compare with the median, so that one wrong clock is found among three."""
-    if not asked:
+def _check_clocks(status: NodeStatus, responders: list[MemberExamined]) -> Iterator[Finding]:
+    """Yield a finding for each skewed clock, or one that all agree.
+
+    With three or more nodes, clocks are compared with the median, so that the node with the wrong clock is named.
+    """
+    if not responders:
         return
-    ahead = {status.name: 0, **{member.name: member.ahead_ms for member in asked}}
+    ahead = {status.name: 0, **{member.name: member.ahead_ms for member in responders}}
     middle = statistics.median_low(ahead.values()) if len(ahead) > 2 else 0
-    wrong = {name: ms - middle for name, ms in ahead.items() if abs(ms - middle) > CLOCK_MS}
+    wrong = {name: ms - middle for name, ms in ahead.items() if abs(ms - middle) > CLOCK_SKEW_MAX_MS}
     for name, ms in wrong.items():
-        away = f"{format_duration(abs(ms) / 1000)} {'ahead' if ms > 0 else 'behind'}"
-        whose = f"that of {name} is {away}" + ("" if len(ahead) > 2 else f" of that of {status.name}")
-        yield Finding("clock", "wrong", whose, SET_CLOCK())
+        skew = f"{format_duration(abs(ms) / 1000)} {'ahead' if ms > 0 else 'behind'}"
+        text = f"the clock of {name} is {skew}" + ("" if len(ahead) > 2 else f", compared with {status.name}")
+        yield Finding("clock", "wrong", text, SET_CLOCK())
     if not wrong:
-        yield Finding("clock", "ok", f"within {CLOCK_MS // 1000} s of the others")
+        yield Finding("clock", "ok", f"within {CLOCK_SKEW_MAX_MS // 1000} s of the other nodes")
 
 
 # -- this machine
 
 
-def _stopped(where: Where) -> list[Finding]:
-    """What can be said of a node that does not run."""
+def _check_stopped_node(where: Where) -> list[Finding]:
+    """Run the checks that work while the node is stopped: disk, service and listening port."""
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.members.addresses import check_listening
     from dfs_core.store.data_dir import MARKER_NAME
@@ -261,12 +282,12 @@ def _stopped(where: Where) -> list[Finding]:
     if where.elsewhere:
         return []
     sockets = meant_node(where.data_dir).sockets if where.control is None else (where.control,)
-    folder = where.data_dir or (sockets[0].parent if sockets else None)
-    if folder is None or not (folder / MARKER_NAME).exists():
+    data_dir = where.data_dir or (sockets[0].parent if sockets else None)
+    if data_dir is None or not (data_dir / MARKER_NAME).exists():
         return []
-    findings = _machine(folder.absolute(), None)
+    findings = _check_machine(data_dir.absolute(), None)
     try:
-        config = NodeConfig.load(folder)
+        config = NodeConfig.load(data_dir)
         check_listening(config.listen)
         findings.append(Finding("port", "ok", f"{config.listen} is free"))
     except DfsError as error:
@@ -274,104 +295,111 @@ def _stopped(where: Where) -> list[Finding]:
     return findings
 
 
-def _queue() -> Iterator[Finding]:
-    """Commands with `--queue` that are not stored by waiting."""
+def _check_queue() -> Iterator[Finding]:
+    """Yield a note for each queued command that has failed or that the cluster keeps refusing."""
     from dfs_core.cli.commands.queue import hopeless
 
     for job in hopeless():
-        text = f"'{job.command}' is not stored completely: {job.text}"
+        text = f"'{job.command}' has not stored all its files: {job.text}"
         yield Finding("queue", "note", text, STORE_AGAIN(job=job.id))
 
 
-def _folders() -> Iterator[Finding]:
-    """Synchronised folders that need somebody."""
+def _check_synced_folders() -> Iterator[Finding]:
+    """Yield a finding for each synced folder that is waiting for confirmation, is failing, or is not being synced."""
     from dfs_core.client.sync_service.config import listed
     from dfs_core.client.sync_service.state import state_now
     from dfs_core.client.sync_service.status_text import summary
 
-    with suppress(ConfigError):  # without a home folder, there are none
+    with suppress(ConfigError):  # without a home directory, there are no synced folders
         for folder in listed():
             state = state_now(folder)
             if state.state in ("waits", "trouble", "stopped"):
                 yield Finding("folders", "wrong", f"{folder.path}: {summary(state)}", SEE_FOLDERS())
 
 
-def _machine(folder: Path, status: NodeStatus | None) -> list[Finding]:
-    checks: list[Callable[[Path], Iterator[Finding]]] = [_file_system, _room, _syncing, _checksums]
+def _check_machine(data_dir: Path, status: NodeStatus | None) -> list[Finding]:
+    checks: list[Callable[[Path], Iterator[Finding]]] = [
+        _check_file_system,
+        _check_free_space,
+        _check_fsync,
+        _check_checksums,
+    ]
     findings = []
     for check in checks:
         try:
-            findings += list(check(folder))
+            findings += list(check(data_dir))
         except PermissionError:
             advice = RUN_AS(user="the user who runs the node")
-            return [*findings, Finding("disk", "note", f"{folder} belongs to another user", advice)]
+            return [*findings, Finding("disk", "note", f"{data_dir} belongs to another user", advice)]
         except OSError as error:
-            findings.append(Finding("disk", "wrong", f"{folder}: {error.strerror}", CONNECT_DISK()))
-    return [*findings, *_service(folder)]
+            findings.append(Finding("disk", "wrong", f"{data_dir}: {error.strerror}", CONNECT_DISK()))
+    return [*findings, *_check_services(data_dir)]
 
 
-def _file_system(folder: Path) -> Iterator[Finding]:
+def _check_file_system(data_dir: Path) -> Iterator[Finding]:
     from dfs_core.disk.mounts import mount_of
     from dfs_core.local.disk_checks import trouble_of
 
-    mount = mount_of(folder)
+    mount = mount_of(data_dir)
     if mount is None:
-        yield Finding("file system", "note", "its type is not known")
+        yield Finding("file system", "note", "the type of the file system is unknown")
         return
     trouble, advice = trouble_of(mount)
     text = f"{mount.kind} at {mount.path}"
-    yield Finding("file system", _worse(bool(trouble)), f"{text}: {trouble}" if trouble else text, advice)
+    yield Finding("file system", _wrong_if(bool(trouble)), f"{text}: {trouble}" if trouble else text, advice)
 
 
-def _room(folder: Path) -> Iterator[Finding]:
-    total, _, free = shutil.disk_usage(folder)
+def _check_free_space(data_dir: Path) -> Iterator[Finding]:
+    total, _, free = shutil.disk_usage(data_dir)
     text = f"{format_size(free)} of {format_size(total)} free"
     if free < RESERVE_BYTES_MIN:
-        yield Finding("room", "wrong", f"{text}: the node takes no chunks", MAKE_ROOM())
-    elif free < LITTLE_ROOM * total:
+        yield Finding("room", "wrong", f"{text}: the node accepts no more chunks", MAKE_ROOM())
+    elif free < LOW_SPACE_FRACTION * total:
         yield Finding("room", "note", text, MAKE_ROOM())
     else:
         yield Finding("room", "ok", text)
 
 
-def _syncing(folder: Path) -> Iterator[Finding]:
+def _check_fsync(data_dir: Path) -> Iterator[Finding]:
     from dfs_core.local.disk_checks import sync_seconds
 
-    took_s = sync_seconds(folder / "tmp")  # the node empties it at each start
-    slow = took_s > SLOW_SYNC_S
+    took_s = sync_seconds(data_dir / "tmp")  # the node empties this directory when it starts
+    slow = took_s > SLOW_FSYNC_S
     advice = FASTER_DISK() if slow else ""
-    yield Finding("syncing", "note" if slow else "ok", f"a small file is on disk after {took_s * 1000:.1f} ms", advice)
+    yield Finding("syncing", "note" if slow else "ok", f"fsync of a small file takes {took_s * 1000:.1f} ms", advice)
 
 
-def _checksums(_: Path) -> Iterator[Finding]:
+def _check_checksums(_: Path) -> Iterator[Finding]:
     from dfs_core.db.page_checksums import MISSING
 
     if MISSING:
-        yield Finding("databases", "note", f"damage of log and catalog is found late: {MISSING}", INSTALL_APSW())
+        yield Finding(
+            "databases", "note", f"corruption of the log and the catalog is detected late: {MISSING}", INSTALL_APSW()
+        )
     else:
-        yield Finding("databases", "ok", "their pages have checksums")
+        yield Finding("databases", "ok", "the log and the catalog have page checksums")
 
 
-def _service(folder: Path) -> Iterator[Finding]:
+def _check_services(data_dir: Path) -> Iterator[Finding]:
     from dfs_core.local.service import services_of
 
-    if local_cluster_of(folder) is not None:
+    if local_cluster_of(data_dir) is not None:
         yield Finding("service", "note", "the node belongs to a local cluster", START_NODE(command="local up"))
         return
-    services = services_of(folder)
+    services = services_of(data_dir)
     if not services:
-        yield Finding("service", "note", "the node does not start with this machine", INSTALL_SERVICE())
+        yield Finding("service", "note", "the node does not start at boot", INSTALL_SERVICE())
     for each in services:
-        yield _of_service(each)
+        yield _service_finding(each)
 
 
-def _of_service(service: ServiceState) -> Finding:
+def _service_finding(service: ServiceState) -> Finding:
     if service.state not in ("active", "activating"):
         return Finding("service", "wrong", f"{service.name} is {service.state}", SEE_SERVICE())
     if not service.at_boot:
-        return Finding("service", "note", "it starts at login, not at boot", SEE_SERVICE())
-    return Finding("service", "ok", f"{service.name} starts with this machine")
+        return Finding("service", "note", "the service starts at login, not at boot", SEE_SERVICE())
+    return Finding("service", "ok", f"{service.name} starts at boot")
 
 
-def _worse(bad: bool) -> State:
+def _wrong_if(bad: bool) -> State:
     return "wrong" if bad else "ok"

@@ -1,4 +1,4 @@
-"""`dfs-core du`, `diff` and `ls --folders`: the sizes of folders, and what changed in them."""
+"""`dfs-core du`, `diff` and `ls --folders`: show the sizes of folders, and the changes between two points in time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _prefix(folder: str) -> str:
 
 
 async def list_level(client: Client, folder: str, at: datetime | None, *, as_json: bool) -> int:
-    """Print the files and folders that are directly in a folder, by name."""
+    """Print the files and subfolders directly in `folder`, sorted by name, and return the exit code."""
     await note_expiry(client, at)
     summed = await client.folder_totals(folder, at=at)
     if summed.stale:
@@ -60,9 +60,9 @@ def _row(one: KeyEntry | FolderTotal) -> tuple[str, str, str, str]:
 @json_option
 @with_node
 async def du(client: Client, key: str, depth: int, at: datetime | None, as_json: bool) -> None:
-    """Show the folder KEY (without one: everything) and the folders in it by size, the largest first.
+    """Show the size of the folder KEY (default: everything) and of its subfolders, largest first.
 
-    A folder's size includes all that is further down, but neither older versions nor copies.
+    A folder's size includes all its subfolders. It counts each file once, without older versions or extra copies.
     """
     await note_expiry(client, at)
     found = await _sizes(client, _prefix(key), depth, at)
@@ -75,14 +75,17 @@ async def du(client: Client, key: str, depth: int, at: datetime | None, as_json:
 
 
 async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> list[FolderTotal]:
-    """The totals of a folder and of those up to `depth` levels below it. KeyNotFound: there is no such folder."""
+    """Return the totals of the folder `top` and of its subfolders down to `depth` levels.
+
+    Raises KeyNotFound if the folder does not exist, or NotFound if it did not exist at the time `at`.
+    """
     summed = await client.folder_totals(top, at=at)
     if summed.stale:
         say(STALE)
     if top and not summed.totals:
         raise nothing_then(top) if at else KeyNotFound(top.rstrip("/"))
     parts = summed.totals
-    # The store may spell the folder in the other Unicode normal form.
+    # The cluster may have stored the folder's name in the other Unicode normal form.
     top = next((one for one in spellings(top) if parts and parts[0].folder.startswith(one)), top)
     found = [FolderTotal(top, sum(one.files for one in parts), sum(one.bytes for one in parts))]
     level = [one for one in parts if one.folder != top]
@@ -97,7 +100,10 @@ async def _sizes(client: Client, top: str, depth: int, at: datetime | None) -> l
 
 
 class Difference(NamedTuple):
-    """A changed key. `kind`: added, changed, removed or renamed; `old_key`: the former name of a renamed file."""
+    """A key that differs between two points in time.
+
+    `kind` is "added", "changed", "removed" or "renamed". `old_key` is the previous name of a renamed file.
+    """
 
     kind: str
     key: str
@@ -108,15 +114,17 @@ class Difference(NamedTuple):
 
 @click.command()
 @click.argument("key", type=KEY)
-@click.option("--from", "since", metavar="MOMENT", type=MOMENT, required=True, help="As for 'dfs-core ls --at'.")
-@click.option("--to", "until", metavar="MOMENT", type=MOMENT, help="Default: now.")
+@click.option(
+    "--from", "since", metavar="TIME", type=MOMENT, required=True, help="Start time, as for 'dfs-core ls --at'."
+)
+@click.option("--to", "until", metavar="TIME", type=MOMENT, help="End time. Default: now.")
 @json_option
 @node_options
 def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where: Where) -> int:
-    """List what was added (+), changed (M), removed (-) or renamed (R) in the folder KEY between two moments.
+    """List the files added (+), changed (M), removed (-) or renamed (R) in the folder KEY between two points in time.
 
-    KEY can also be a file, and '' means everything. Files with another content or other permissions count as
-    changed. The exit code is 0 whether there are differences or not.
+    KEY can also be a file, and '' means everything. A file counts as changed if its content or permissions differ. The
+    exit code is 0 whether or not there are differences.
     """
     if until is not None and until < since:
         raise click.UsageError("--from is later than --to")
@@ -128,8 +136,8 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
             if as_json:
                 out_json(KeyChange(one.before, one.now), kind=one.kind, key=one.key, old_key=one.old_key)
             else:
-                out(f"{SIGNS[one.kind]} {_described(one)}")
-        if not found and key and not await _was_there(client, key.rstrip("/"), {until, None}):
+                out(f"{SIGNS[one.kind]} {_describe(one)}")
+        if not found and key and not await _existed(client, key.rstrip("/"), {until, None}):
             await say_none(client, key)
         elif not as_json:
             counts = Counter(one.kind for one in found)
@@ -140,7 +148,7 @@ def diff(key: str, since: datetime, until: datetime | None, as_json: bool, where
 
 
 async def _changes(client: Client, key: str, since: datetime, until: datetime | None) -> AsyncIterator[KeyChange]:
-    """The changes of the key itself, then those below it."""
+    """Yield the change of the file `key`, if any, and then the changes in the folder of the same name."""
     first = await client.page_changes(key, since, until, limit=1)
     if first.stale:
         say(STALE)
@@ -151,12 +159,12 @@ async def _changes(client: Client, key: str, since: datetime, until: datetime | 
         yield change
 
 
-async def _was_there(client: Client, key: str, moments: set[datetime | None]) -> bool:
-    """Whether there was such a file or folder at one of the moments. None: now."""
-    for at in moments:
+async def _existed(client: Client, key: str, times: set[datetime | None]) -> bool:
+    """Return whether a file or folder `key` existed at any of the given times. A time of None means now."""
+    for at in times:
         file = await client.page_names(key, limit=1, at=at)
         below = await client.page_names(f"{key}/", limit=1, at=at)
-        if not {*file.names}.isdisjoint(spellings(key)) or below.names or below.after:  # the first may be hidden
+        if not {*file.names}.isdisjoint(spellings(key)) or below.names or below.after:  # the first name may be hidden
             return True
     return False
 
@@ -164,7 +172,7 @@ async def _was_there(client: Client, key: str, moments: set[datetime | None]) ->
 SIGNS = {"added": "+", "changed": "M", "removed": "-", "renamed": "R"}
 
 
-def _described(one: Difference) -> str:
+def _describe(one: Difference) -> str:
     if one.old_key:
         return f"{printable(one.old_key)} -> {printable(one.key)}"
     if one.before is None or one.now is None:
@@ -181,7 +189,10 @@ def _entry(change: KeyChange) -> KeyEntry:
 
 
 def differences(changes: Sequence[KeyChange]) -> list[Difference]:
-    """The changes by kind, in their order. A removed file and an added one with its content count as a renamed one."""
+    """Classify each change as added, changed, removed or renamed, keeping the order.
+
+    A removed file and an added file with the same non-empty content count as one rename.
+    """
     gone: dict[str, list[KeyEntry]] = {}
     for change in changes:
         if change.now is None and change.before is not None and change.before.size:

@@ -1,4 +1,4 @@
-"""`dfs-core folder`: folders that are kept the same with the store, after each start of this machine."""
+"""`dfs-core folder`: manage the local folders that a background service keeps in sync with the cluster."""
 
 from __future__ import annotations
 
@@ -38,15 +38,16 @@ from dfs_core.errors import InvalidInput
 from dfs_core.paths import node_data_dir, operator_dir
 from dfs_core.util.format import format_wall, tilde
 
-_WAITS, _STOPPED = EXIT_CODES["unconfirmed"], EXIT_CODES["not_running"]
+_NEEDS_CONFIRMATION, _STOPPED = EXIT_CODES["unconfirmed"], EXIT_CODES["not_running"]
 
 
 @click.group()
 def folder() -> None:
-    """Keep folders of this machine the same with the store, by themselves.
+    """Keep local folders in sync with the cluster automatically.
 
-    A service of your user does this after each start of the machine, also where no node runs. What is deleted on one
-    machine goes from the others; 'dfs-core restore -r KEY --since 2d' brings it back, for 30 days.
+    A background service runs under your user account and starts with the machine, even on machines without a node. A
+    file that is deleted on one machine is also deleted on the others. For 30 days, you can restore it with a command
+    like 'dfs-core restore -r KEY --since 2d'.
     """
 
 
@@ -56,9 +57,9 @@ def folder() -> None:
 @click.option("--down", is_flag=True, help="Only copy from KEY to FOLDER.")
 @click.option("--up", is_flag=True, help="Only copy from FOLDER to KEY.")
 @click.option(
-    "--no-delete", is_flag=True, help="Delete nothing: what is gone here comes back, or stays in KEY with --up."
+    "--no-delete", is_flag=True, help="Never delete: files deleted locally come back, or stay in KEY with --up."
 )
-@click.option("--yes", is_flag=True, help="Go on where the command would ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @links_option()
 @exclude_options
 @json_option
@@ -75,16 +76,16 @@ def add(
     as_json: bool,
     where: Where,
 ) -> int:
-    """Keep FOLDER and the folder KEY of the store the same from now on. KEY is the folder's name unless you name one.
+    """Start syncing the local FOLDER with the folder KEY in the cluster.
 
-    On each other machine, run the same command there. At first, every machine gets the files of the others. Of a file
-    that differs, both versions are kept, one of them as NAME.conflict-…
+    KEY defaults to the name of FOLDER. Run the same command on each of your machines. The first sync merges the files
+    of all machines. If a file differs between them, both versions are kept, one of them as NAME.conflict-…
 
     Example: dfs-core folder add ~/Documents
     """
     if down and up:
         raise click.UsageError("--down and --up cannot be combined; without both, changes go in both directions")
-    wanted = wanted_folder(
+    requested = wanted_folder(
         path,
         key,
         direction="down" if down else "up" if up else "both",
@@ -93,31 +94,34 @@ def add(
         includes=excluded.includes,
         exclude_caches=excluded.caches,
         links=links,
-        reach=_reach(where),
+        reach=_node_target(where),
     )
 
-    async def look(client: Client) -> SyncedFolder:
-        found = await examine(client, wanted)
+    async def validate(client: Client) -> SyncedFolder:
+        found = await examine(client, requested)
         if found.doubt and not yes:
             say(found.doubt)
-            if not await asyncio.to_thread(confirmed, "Add it all the same?"):
+            if not await asyncio.to_thread(confirmed, "Add it anyway?"):
                 raise InvalidInput("nothing was changed")
         if found.note:
             say(found.note)
         return found.folder
 
-    made = with_client(where, look)
-    add_to_list(made)
+    added = with_client(where, validate)
+    add_to_list(added)
     if as_json:
-        _out_json(made)
+        _out_json(added)
     else:
-        out(f"{printable(tilde(made.path))} is kept the same with {printable(made.key)}/ from now on")
-        say("'dfs-core folder list' shows how it goes")
+        out(f"{printable(tilde(added.path))} is now synced with {printable(added.key)}/")
+        say("'dfs-core folder list' shows its status")
     return _keep_running()
 
 
-def _reach(where: Where) -> NodeTarget:
-    """The node as it is named here, since the service does not see the variables of a shell."""
+def _node_target(where: Where) -> NodeTarget:
+    """Return the node that the options and DFS_ variables select, in a form that can be saved with the folder.
+
+    The sync service does not inherit the shell's environment, so variables and relative paths are resolved here.
+    """
     if where.elsewhere:
         address = where.connect or os.environ.get("DFS_CONNECT", "")
         return NodeTarget(connect=address, operator_dir=str((where.operator_dir or operator_dir()).absolute()))
@@ -128,7 +132,7 @@ def _reach(where: Where) -> NodeTarget:
 
 
 def _keep_running() -> int:
-    from dfs_core.local.folder_service import keep_running  # listing needs no service
+    from dfs_core.local.folder_service import keep_running  # `folder list` does not need this import
 
     if hint := keep_running():
         say(hint)
@@ -138,24 +142,24 @@ def _keep_running() -> int:
 @folder.command("list")
 @json_option
 def list_(as_json: bool) -> int:
-    """Show each folder, what is wrong with it, and what to type.
+    """Show the status of each synced folder. Problems are listed with a suggested fix.
 
-    Exit code 16 if a folder waits for an answer, 13 if nothing keeps the folders the same, 1 if a file or a folder
-    cannot be synchronised now.
+    The exit code is 16 if a folder is waiting for confirmation, 13 if the sync service is not running, and 1 if a file
+    or folder cannot be synced at the moment.
     """
     found = [(each, state_now(each)) for each in listed()]
     if as_json:
         for each, _ in found:
             _out_json(each)
     elif not found:
-        say("no folder is kept the same; 'dfs-core folder add ~/Documents' begins")
+        say("there are no synced folders; add one, for example with 'dfs-core folder add ~/Documents'")
     else:
         rows = [(tilde(each.path), f"{each.key}/", _last_run(state), summary(state)) for each, state in found]
         notes = [[*details(each, state)] for each, state in found]
         out_table(("FOLDER", "KEY", "LAST RUN", "STATE"), rows, width=line_width(), spare=(2, 1), notes=notes)
     states = [state for _, state in found]
     if any(state.state == "waits" for state in states):
-        return _WAITS
+        return _NEEDS_CONFIRMATION
     if any(state.state == "stopped" for state in states):
         say(STOPPED)
         return _STOPPED
@@ -171,11 +175,14 @@ def _last_run(state: FolderState) -> str:
 
 
 def _change(names: tuple[str, ...], change: Callable[[SyncedFolder], SyncedFolder | None]) -> list[SyncedFolder]:
-    """Change these folders, or all of them. None: it goes from the list. Returns them as they were."""
+    """Apply `change` to the synced folders in `names` (all if empty), and return their previous entries.
+
+    A folder for which `change` returns None is removed from the list. Raises InvalidInput if the list is empty.
+    """
     with changing() as folders:
         chosen = [folders[find(folders, name)] for name in names] if names else [*folders]
         if not chosen:
-            raise InvalidInput("no folder is kept the same; 'dfs-core folder add FOLDER' begins")
+            raise InvalidInput("there are no synced folders; add one with 'dfs-core folder add FOLDER'")
         folders[:] = [new for one in folders if (new := change(one) if one in chosen else one) is not None]
     return chosen
 
@@ -183,7 +190,7 @@ def _change(names: tuple[str, ...], change: Callable[[SyncedFolder], SyncedFolde
 @folder.command()
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
 def pause(names: tuple[str, ...]) -> int:
-    """Synchronise a folder no more until 'dfs-core folder resume'. Without FOLDER: all."""
+    """Pause syncing of FOLDER, or of all folders. 'dfs-core folder resume' ends the pause."""
     for one in _change(names, lambda one: msgspec.structs.replace(one, paused=True)):
         out(f"{printable(tilde(one.path))} is paused")
     return OK
@@ -192,24 +199,27 @@ def pause(names: tuple[str, ...]) -> int:
 @folder.command()
 @click.argument("names", metavar="[FOLDER]...", nargs=-1, type=SYNCED)
 @click.option("--delete", is_flag=True, help="The missing files were deleted on purpose: delete them everywhere.")
-@click.option("--bring-back", is_flag=True, help="They were not: each side gets what it lacks.")
+@click.option("--bring-back", is_flag=True, help="The files are missing by mistake: copy them from the other side.")
 def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
-    """End a pause, answer a question, or compare everything now. Without FOLDER: all folders."""
+    """Resume syncing of FOLDER, or of all folders. All files are compared immediately.
+
+    If a folder is waiting for confirmation because many files are missing, answer with --delete or --bring-back.
+    """
     if delete and bring_back:
-        raise click.UsageError("--delete and --bring-back are opposite answers")
+        raise click.UsageError("--delete and --bring-back cannot be combined")
     if (delete or bring_back) and len(names) != 1:
-        raise click.UsageError("an answer is for one FOLDER")
+        raise click.UsageError("--delete and --bring-back need exactly one FOLDER")
 
     def change(one: SyncedFolder) -> SyncedFolder:
         questions = state_now(one).questions
         if (delete or bring_back) and not questions:
-            raise InvalidInput(f"{one.path} waits for no answer; 'dfs-core folder list' shows how it is")
+            raise InvalidInput(f"{one.path} has nothing to confirm; 'dfs-core folder list' shows its status")
         if delete and not any(question.wish for question in questions):
-            raise InvalidInput(f"{one.path} is not there; 'dfs-core folder remove' ends keeping it the same")
+            raise InvalidInput(f"{one.path} is missing; to stop syncing it, use 'dfs-core folder remove'")
         if bring_back and one.direction == "down" and any(question.wish for question in questions):
-            raise InvalidInput(f"{one.path} only follows the store: 'dfs-core restore -r {one.key}' brings files back")
-        act = "remove" if delete else "keep" if bring_back else "run"
-        return wishing(one, act, answered(questions))
+            raise InvalidInput(f"{one.path} is download-only; restore the files with 'dfs-core restore -r {one.key}'")
+        action = "remove" if delete else "keep" if bring_back else "run"
+        return wishing(one, action, answered(questions))
 
     for one in _change(names, change):
         out(f"{printable(tilde(one.path))} is being compared")
@@ -219,37 +229,41 @@ def resume(names: tuple[str, ...], delete: bool, bring_back: bool) -> int:
 @folder.command()
 @click.argument("names", metavar="FOLDER...", nargs=-1, required=True, type=SYNCED)
 def remove(names: tuple[str, ...]) -> int:
-    """Keep a folder the same no more. All its files stay, here and in the store."""
+    """Stop syncing FOLDER. No files are deleted, locally or in the cluster."""
     for one in _change(names, lambda one: None):
-        stays = f"all files stay, here and in {printable(one.key)}/"
-        out(f"{printable(tilde(one.path))} is not kept the same any more; {stays}")
+        remaining = f"its files remain locally and in {printable(one.key)}/"
+        out(f"{printable(tilde(one.path))} is no longer synced; {remaining}")
     if not listed():
         from dfs_core.local.folder_service import end
 
-        end()  # it has nothing to do
+        end()  # the service has no folders left
     return OK
 
 
 @folder.command()
 def run() -> int:
-    """Keep the folders the same until Ctrl-C. The service does this; other service managers can start it, too."""
+    """Sync the folders in the foreground until Ctrl-C.
+
+    The background service runs this command. You can also start it from another service manager.
+    """
     from dfs_core.client.sync_service.daemon import SyncDaemon
 
-    at = place()
-    signal.signal(WAKE, signal.SIG_IGN)  # whoever sees the process id may send it before the list was read
-    with running(at) as is_first:
+    state_dir = place()
+    # Other processes may send this signal as soon as they see the pid, before its handler is installed.
+    signal.signal(WAKE, signal.SIG_IGN)
+    with running(state_dir) as is_first:
         if not is_first:
-            say(f"process {runner_pid(at)} does this already")
+            say(f"process {runner_pid(state_dir)} is already syncing the folders")
             return OK
 
-        async def keep() -> None:
-            runner = SyncDaemon(at, say)
+        async def run_daemon() -> None:
+            daemon = SyncDaemon(state_dir, say)
             loop, task = asyncio.get_running_loop(), asyncio.current_task()
             assert task is not None
-            loop.add_signal_handler(WAKE, runner.look)
+            loop.add_signal_handler(WAKE, daemon.look)
             loop.add_signal_handler(signal.SIGTERM, task.cancel)
-            await runner.run()
+            await daemon.run()
 
         with suppress(asyncio.CancelledError):
-            run_async(keep(), fast=True)
+            run_async(run_daemon(), fast=True)
     return OK

@@ -1,4 +1,4 @@
-"""`dfs-core free`: make room now."""
+"""`dfs-core free`: reclaim disk space now instead of waiting for data to expire."""
 
 from __future__ import annotations
 
@@ -23,46 +23,50 @@ if TYPE_CHECKING:
 @json_option
 @with_node
 async def free(client: Client, kinds: tuple[str, ...], yes: bool, as_json: bool) -> int:
-    """Make room now: show what can be deleted, how much that brings and what it costs, and delete it after a question.
+    """Reclaim disk space now.
 
-    WHAT is deleted, unfinished, copies, removed, versions or all. Without it, what loses no file and no earlier state:
-    deleted, unfinished and copies. All of it becomes free by itself later, in its time ('dfs-core settings'). Sizes are
-    those of one copy.
+    Shows what can be deleted, how much space that frees and what you lose by it, and then deletes it after
+    confirmation. Sizes are for one copy.
+
+    WHAT is 'deleted' (chunks of permanently deleted files), 'unfinished' (abandoned uploads), 'copies' (surplus
+    copies), 'removed' (removed files), 'versions' (older versions) or 'all'. The default is deleted, unfinished and
+    copies, which loses no file and no version. All of this is also freed automatically when it expires (see 'dfs-core
+    settings').
     """
     found = await decision_of(client, client.free())
     chosen = HARMLESS if not kinds else tuple(FREEABLE) if "all" in kinds else kinds
-    brings = [each for each in found.kinds if each.kind in chosen and each.count]
+    to_free = [each for each in found.kinds if each.kind in chosen and each.count]
     if as_json and not yes:
         out_json(found)
         return 0
     if not as_json:
         _show(found, chosen)
-    if not brings:
+    if not to_free:
         if not as_json and not any(each.count for each in found.kinds):
             out("nothing can be deleted now")
         return 0
-    size = format_size(sum(each.bytes for each in brings))
-    described = [f"{' and '.join(each.kind for each in brings)}: {size} become free"]
+    size = format_size(sum(each.bytes for each in to_free))
+    described = [f"{' and '.join(each.kind for each in to_free)}: {size} will be freed"]
     if not confirm_with_yes(described, yes=yes):
         return 1
-    await client.free([each.kind for each in brings])
+    await client.free([each.kind for each in to_free])
     if as_json:
         out_json(found)
     else:
-        out(f"{size} become free within a minute")
+        out(f"{size} will be freed within a minute")
     return 0
 
 
 def _show(found: FreeableFound, chosen: tuple[str, ...]) -> None:
-    there = [each for each in found.kinds if each.count]
-    if there:
+    available = [each for each in found.kinds if each.count]
+    if available:
         rows = [
             (each.kind, counted(each.count, FREEABLE[each.kind][0]), format_size(each.bytes), FREEABLE[each.kind][1])
-            for each in there
+            for each in available
         ]
-        out_table(("WHAT", "NUMBER", "SIZE", "LOST WITH IT"), rows, right=frozenset((1, 2)))
+        out_table(("WHAT", "NUMBER", "SIZE", "WHAT YOU LOSE"), rows, right=frozenset((1, 2)))
     for vault in found.held:
         size, node = format_size(vault.bytes), short_id(vault.node)
-        out(f"{node} holds {size} that were ordered away; on its own machine: 'dfs-core held --release'")
-    if others := [each.kind for each in there if each.kind not in chosen]:
-        out(f"this deletes {' and '.join(others)} only if you name them: 'dfs-core free {' '.join(others)}'")
+        out(f"vault {node} holds {size} of deleted chunks; to free them, run 'dfs-core held --release' on its machine")
+    if others := [each.kind for each in available if each.kind not in chosen]:
+        out(f"not selected: {' and '.join(others)}; to delete these, run 'dfs-core free {' '.join(others)}'")

@@ -1,4 +1,4 @@
-"""`dfs-core held`: what this machine's vault still has although it was ordered to delete it."""
+"""`dfs-core held`: show or release the deleted chunks that this machine's vault keeps under its deletion hold."""
 
 from __future__ import annotations
 
@@ -18,12 +18,10 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--release", is_flag=True, help="Delete it now. It cannot be restored from this vault any more.")
+@click.option("--release", is_flag=True, help="Delete the chunks now. This vault can then no longer restore them.")
+@click.option("--deleted-after", type=MOMENT, metavar="TIME", help="Only chunks that the cluster deleted after TIME.")
 @click.option(
-    "--deleted-after", type=MOMENT, metavar="TIME", help="Only what the cluster ordered away after this time."
-)
-@click.option(
-    "--arrived-after", type=MOMENT, metavar="TIME", help="Only what arrived after this time: the junk of an attack."
+    "--arrived-after", type=MOMENT, metavar="TIME", help="Only chunks received after TIME, such as an attacker's junk."
 )
 @yes_option
 @json_option
@@ -36,38 +34,39 @@ async def held(
     yes: bool,
     as_json: bool,
 ) -> int:
-    """Show what this machine's vault still has although the cluster ordered it to delete it, or delete that now.
+    """Show the deleted chunks that this machine's vault still keeps under its deletion hold, or free them now.
 
-    A vault keeps such chunks for its setting 'hold' (30 days on new vaults), counted while it runs. Only a program on
-    the vault's own machine can end this sooner. TIME is like '2026-12-01 18:00', by the vault's clock, or 2d (ago).
+    When the cluster deletes a chunk, a vault keeps it for the time in its setting 'hold' (30 days on new vaults). Only
+    time during which the vault is running counts. The hold can only be released early on the vault's own machine. TIME
+    is like '2026-12-01 18:00' (by the vault's clock), or 2d for two days ago.
     """
     after = wall_ms(deleted_after), wall_ms(arrived_after)
     found = await client.held(*after)
     if release and found.chunks:
-        described = [f"{_size(found)} will be deleted. No recovery sheet brings it back from this vault."]
+        described = [f"{_amount(found)} will be deleted from this vault. Not even a recovery sheet can undo this."]
         if not confirm_with_yes(described, yes=yes):
             return 1
         found = await client.held(*after, release=True)
     if as_json:
         out_json(found)
     elif release:
-        out(f"deleted {_size(found)}")
+        out(f"deleted {_amount(found)}")
     else:
         _show(found, chosen=any(after))
     return 0
 
 
-def _size(found: HeldFound) -> str:
+def _amount(found: HeldFound) -> str:
     return f"{counted(found.chunks, 'chunk')}, {format_size(found.bytes)}"
 
 
 def _show(found: HeldFound, *, chosen: bool) -> None:
     hold = format_duration(found.hold_s) if found.hold_s else "no time"
-    out(f"{_size(found)} held, each for {hold} after the cluster ordered it away")
+    out(f"{_amount(found)} held, each for {hold} after the cluster deleted it")
     if found.days and not chosen:
         rows = [
             (f"{format_duration(day.ago_s)} ago" if day.ago_s else "today", f"{day.chunks:,}", format_size(day.bytes),
              format_duration(day.left_s))
             for day in found.days
         ]  # fmt: skip
-        out_table(("ORDERED AWAY", "CHUNKS", "BYTES", "FREED WITHIN"), rows, right=frozenset((1, 2)))
+        out_table(("DELETED", "CHUNKS", "BYTES", "FREED WITHIN"), rows, right=frozenset((1, 2)))

@@ -1,4 +1,4 @@
-"""`dfs-core import`: buckets of another S3 service, with their settings."""
+"""`dfs-core import`: copy buckets and their configuration from another S3 service into the cluster."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ from dfs_core.errors import DfsError, InvalidInput
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
-_PROGRESS_S = 0.2  # between two lines
+_PROGRESS_S = 0.2  # minimum interval between progress updates
 
 
 @click.command()
 @click.argument("source", metavar="s3://[BUCKET[/PREFIX]]")
 @click.argument("folder", type=KEY, required=False, metavar="[FOLDER]")
-@click.option("--endpoint", metavar="URL", default="", help="The service, like http://minio:9000. Default: Amazon.")
+@click.option("--endpoint", metavar="URL", default="", help="Source service, like http://minio:9000. Default: Amazon.")
 @click.option("--versions", is_flag=True, help="Copy all versions of each object, with delete markers.")
-@click.option("--delete", is_flag=True, help="Remove what an earlier import stored and was deleted there since.")
-@click.option("--replace", is_flag=True, help="Also copy what was changed or deleted here since it was imported.")
+@click.option("--delete", is_flag=True, help="Remove previously imported objects that the source no longer has.")
+@click.option("--replace", is_flag=True, help="Also copy objects that were changed or deleted in the cluster.")
 @click.option("--verify", is_flag=True, help="Only compare both sides; the exit code is 0 if they are equal.")
 @node_options
 def import_command(
@@ -40,12 +40,14 @@ def import_command(
     verify: bool,
     where: Where,
 ) -> int:
-    """Copy the objects of another S3 service into FOLDER, by default a folder named like the bucket.
+    """Copy the objects of another S3 service into FOLDER (default: a folder named after the bucket).
 
-    s3:// copies all buckets. The access key of that service comes from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or
-    from ~/.aws/credentials. Objects keep their content, metadata, dates, tags and locks, and buckets their settings.
-    What cannot come is named before anything is copied. Repeating the command copies what is new or was changed there,
-    so an interruption costs little. What was changed or deleted here stays as it is.
+    's3://' without a bucket copies all buckets. The credentials for the source come from AWS_ACCESS_KEY_ID and
+    AWS_SECRET_ACCESS_KEY, or from ~/.aws/credentials. Objects keep their content, metadata, timestamps, tags and locks,
+    and buckets keep their settings. Anything that cannot be imported is listed before copying starts.
+
+    Repeating the command copies only objects that are new or changed at the source, so an interrupted import can be
+    resumed. Files that were changed or deleted in the cluster are left alone.
     """
     import aiohttp
 
@@ -55,24 +57,24 @@ def import_command(
 
     if not source.startswith("s3://") or "?" in source:
         raise InvalidInput(
-            f"the source is s3://BUCKET or s3://BUCKET/PREFIX, not {source!r}; the service is --endpoint"
+            f"the source must be s3://BUCKET or s3://BUCKET/PREFIX, not {source!r}; give the URL with --endpoint"
         )
-    every = source == "s3://"
+    all_buckets = source == "s3://"
     if verify and (delete or replace):
         raise click.UsageError("--verify changes nothing: leave out --delete and --replace")
-    if every and folder:
-        raise InvalidInput("all buckets go into folders named like them: leave out FOLDER")
+    if all_buckets and folder:
+        raise InvalidInput("'s3://' imports each bucket into a folder of the same name: leave out FOLDER")
     endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3", "") or os.environ.get("AWS_ENDPOINT_URL", "")
     query = urlencode({"endpoint": endpoint.rstrip("/")} if endpoint else {})
-    place = ObjectPlace.parse(f"{'s3://every' if every else source}?{query}")
-    keys = service_options(place, os.environ)
+    location = ObjectPlace.parse(f"{'s3://every' if all_buckets else source}?{query}")
+    keys = service_options(location, os.environ)
     names = ("access_key_id", "secret_access_key", "session_token")
     credentials = Credentials(*(keys.get(name, "") for name in names))
     region = os.environ.get("AWS_REGION", "") or os.environ.get("AWS_DEFAULT_REGION", "")
 
     line, shown_at = StatusLine(), [0.0]
 
-    def tell(text: str) -> None:
+    def report(text: str) -> None:
         line.remove()
         say(text)
 
@@ -81,22 +83,22 @@ def import_command(
             shown_at[0] = time.monotonic()
             line.show(text)
 
-    async def talk(client: Client) -> int:
+    async def run(client: Client) -> int:
         code = OK
         await client.gather()
         async with aiohttp.ClientSession(trust_env=True) as http:
             service = ForeignService(http, endpoint, credentials, region)
-            await service.find_region("" if every else place.bucket)
-            for name in await service.buckets() if every else [place.bucket]:
-                there = ForeignBucket(service, name, f"{place.prefix}/" if place.prefix else "")
+            await service.find_region("" if all_buckets else location.bucket)
+            for name in await service.buckets() if all_buckets else [location.bucket]:
+                source_bucket = ForeignBucket(service, name, f"{location.prefix}/" if location.prefix else "")
                 options = {"versions": versions, "delete": delete, "replace": replace}
-                move = BucketImport(client, there, folder or name, tell, progress, **options)
+                importer = BucketImport(client, source_bucket, folder or name, report, progress, **options)
                 try:
-                    done, result = await (move.compare() if verify else move.run())
+                    done, result = await (importer.compare() if verify else importer.run())
                 except DfsError as error:
-                    if not every:
+                    if not all_buckets:
                         raise
-                    tell(f"{name}: {error}")  # the other buckets can still come
+                    report(f"{name}: {error}")  # continue with the other buckets
                     code = PART
                     continue
                 finally:
@@ -105,4 +107,4 @@ def import_command(
                 code = PART if done.failed or done.refused or done.different else code
         return code
 
-    return with_client(where, talk)
+    return with_client(where, run)

@@ -1,4 +1,4 @@
-"""`dfs-core ls`, `find`, `stat`, `rm`, `history` and `restore`: keys and their versions."""
+"""`dfs-core ls`, `find`, `stat`, `rm`, `history` and `restore`: list, remove and restore keys and their versions."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("prefix", default="", type=KEY)
-@click.option("-l", "long", is_flag=True, help="Also show copies, size and time of storing.")
+@click.option("-l", "long", is_flag=True, help="Also show the number of copies, size and upload time.")
 @click.option("-0", "--null", "null", is_flag=True, help="End each key with a NUL instead of a newline.")
-@click.option("--folders", is_flag=True, help="One level of the folder PREFIX, with the totals of its folders.")
+@click.option("--folders", is_flag=True, help="List only one level of the folder PREFIX, with subfolder totals.")
 @at_option
 @json_option
 @node_options
 def ls(prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, as_json: bool, where: Where) -> int:
-    """List the keys that begin with PREFIX (without one: all), sorted.
+    """List the keys that begin with PREFIX (default: all keys), sorted by name.
 
-    On a terminal, control characters in keys are shown as escapes. Into a pipe, keys are written unchanged.
+    On a terminal, control characters in keys are shown as escapes. In a pipe, keys are written unchanged.
     """
     if long + null + as_json > 1:
         raise click.UsageError("-l, -0 and --json cannot be combined")
@@ -51,14 +51,14 @@ def ls(prefix: str, long: bool, null: bool, folders: bool, at: datetime | None, 
 
         return with_client(where, lambda client: list_level(client, prefix, at, as_json=as_json))
     if long or as_json:
-        return with_client(where, lambda client: _list(client, prefix, at, as_json=as_json))
+        return with_client(where, lambda client: _list_long(client, prefix, at, as_json=as_json))
     return with_client(where, lambda client: _list_names(client, prefix, at, "\0" if null else "\n"))
 
 
 async def _list_names(client: Client, prefix: str, at: datetime | None, end: str) -> int:
     await note_expiry(client, at)
     page = await client.page_names(prefix, at=at)
-    await _say_notes(client, prefix, at, any_key=bool(page.names), stale=page.stale)
+    await _print_hints(client, prefix, at, any_key=bool(page.names), stale=page.stale)
     while True:
         if page.names:
             out(end.join(map(printable, page.names) if sys.stdout.isatty() else page.names), end=end)
@@ -67,23 +67,23 @@ async def _list_names(client: Client, prefix: str, at: datetime | None, end: str
         page = await client.page_names(prefix, page.after, at=at)
 
 
-async def _say_notes(client: Client, prefix: str, at: datetime | None, *, any_key: bool, stale: bool) -> None:
+async def _print_hints(client: Client, prefix: str, at: datetime | None, *, any_key: bool, stale: bool) -> None:
     if stale:
         say(STALE)
     if prefix and not any_key:
         await say_none(client, prefix, at)
 
 
-async def _list(client: Client, prefix: str, at: datetime | None, *, as_json: bool) -> int:
-    """With all columns of a listing."""
+async def _list_long(client: Client, prefix: str, at: datetime | None, *, as_json: bool) -> int:
+    """Print the keys that begin with `prefix` as a table (`ls -l`) or as JSON, and return the exit code."""
     await note_expiry(client, at)
     page = await client.page_keys(prefix, copies=True, hashes=as_json, at=at)
-    await _say_notes(client, prefix, at, any_key=bool(page.entries), stale=page.stale)
+    await _print_hints(client, prefix, at, any_key=bool(page.entries), stale=page.stale)
     titles = ("COPIES", "SIZE", "STORED", "KEY")
     while True:
         if as_json:
             for entry in page.entries:
-                out_json(msgspec.structs.replace(entry, attributes={}))  # 'stat' shows them; they may be large
+                out_json(msgspec.structs.replace(entry, attributes={}))  # attributes may be large; see 'stat'
         else:
             out_table(titles, (_row(entry) for entry in page.entries), right=frozenset((0, 1)))
             titles = ("", "", "", "")
@@ -98,14 +98,14 @@ async def _list(client: Client, prefix: str, at: datetime | None, *, as_json: bo
 @json_option
 @node_options
 def find(text: str, null: bool, as_json: bool, where: Where) -> int:
-    """List the keys that contain TEXT, sorted. The letters a to z match in either case.
+    """List the keys that contain TEXT, sorted by name. Case is ignored for the letters a to z.
 
     The exit code is 0 even if nothing is found.
     """
     if null and as_json:
         raise click.UsageError("-0 and --json cannot be combined")
 
-    async def look(client: Client) -> int:
+    async def run(client: Client) -> int:
         page = await client.page_found(text)
         if page.stale:
             say(STALE)
@@ -122,11 +122,11 @@ def find(text: str, null: bool, as_json: bool, where: Where) -> int:
                 return 0
             page = await client.page_found(text, page.after)
 
-    return with_client(where, look)
+    return with_client(where, run)
 
 
-def _files(keys: Iterable[str]) -> int:
-    """How many keys are files, which listings show, and not entries of folders."""
+def _count_files(keys: Iterable[str]) -> int:
+    """Count the keys that are files, skipping the hidden keys that represent folders."""
     return sum(not is_folder_key(key) for key in keys)
 
 
@@ -140,8 +140,8 @@ def _copies(entry: KeyEntry) -> str:
 
 @click.command()
 @click.argument("key", type=KEY)
-@click.option("--version", "version", type=WholeNumber(1), help="An older version.")
-@click.option("--chunks", is_flag=True, help="List every chunk with its holders.")
+@click.option("--version", "version", type=WholeNumber(1), help="Show this older version.")
+@click.option("--chunks", is_flag=True, help="List every chunk and the nodes that hold it.")
 @json_option
 @node_options
 def stat(key: str, version: int | None, chunks: bool, as_json: bool, where: Where) -> int:
@@ -172,7 +172,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
             ("stored", f"{format_wall(entry.stored_ms)} by {named(entry.stored_by)}"),
             ("modified", format_wall(entry.mtime_ns // 1_000_000)),
             ("mode", f"{entry.mode:04o}" if entry.mode else "not set"),
-            ("chunks", f"{entry.chunks:,}" if entry.chunks else "the file is kept in the catalog"),
+            ("chunks", f"{entry.chunks:,}" if entry.chunks else "none: the file is stored inline in the catalog"),
             ("copies", _copies(entry)),
         ]
     )
@@ -182,7 +182,7 @@ def _show(detail: KeyDetail, named: Callable[[str], str]) -> None:
     if detail.chunks:
         out("")
         rows = [
-            (chunk.address, f"{chunk.length:,}", " ".join(named(node) for node in chunk.holders) or "NOBODY")
+            (chunk.address, f"{chunk.length:,}", " ".join(named(node) for node in chunk.holders) or "NONE")
             for chunk in detail.chunks
         ]
         out_table(("CHUNK", "BYTES", "HOLDERS"), rows, right=frozenset((1,)))
@@ -203,17 +203,17 @@ def _holder_rows(detail: KeyDetail, named: Callable[[str], str]) -> Iterable[tup
 @click.command()
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True, type=KEY)
 @click.option("-r", "recursive", is_flag=True, help="Remove everything below each KEY/, or the file KEY.")
-@click.option("--purge", is_flag=True, help="Also delete their history, permanently; works for removed keys too.")
+@click.option("--purge", is_flag=True, help="Also delete the history permanently; works on removed keys too.")
 @node_options
 def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: Where) -> int:
-    """Remove keys. 'dfs-core restore' undoes it while their history is kept (30 days by default)."""
+    """Remove keys. 'dfs-core restore' can undo this while their history is kept (30 days by default)."""
     if not recursive:
         refuse_folders(*keys)
 
     async def remove(client: Client) -> int:
         outcome = await decision_of(client, client.remove(keys, prefix=recursive, purge=purge))
         removed, gone = outcome.removed, outcome.missing
-        if recursive and (files := [key for key in gone if key in keys]):  # not those typed with '/' at the end
+        if recursive and (files := [key for key in gone if key in keys]):  # except those typed with a trailing '/'
             single = await decision_of(client, client.remove(files, purge=purge))
             removed = [*removed, *single.removed]
             gone = [key for key in gone if key not in files or key in single.missing]
@@ -222,7 +222,7 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: Where) -> int
         for error in missing:
             say(str(error))
         if recursive:
-            out(f"{done} {counted(_files(removed), 'key')}")
+            out(f"{done} {counted(_count_files(removed), 'key')}")
         else:
             for key in removed:
                 out(f"{done} {printable(key)}")
@@ -236,9 +236,9 @@ def rm(keys: tuple[str, ...], recursive: bool, purge: bool, where: Where) -> int
 @json_option
 @node_options
 def history(key: str, as_json: bool, where: Where) -> int:
-    """List the stored versions of KEY, newest first, also if KEY was removed.
+    """List the stored versions of KEY, newest first, even if KEY was removed.
 
-    'dfs-core retrieve KEY --version N' retrieves one of them, 'dfs-core restore KEY --version N' makes it current
+    'dfs-core retrieve KEY --version N' downloads a version, and 'dfs-core restore KEY --version N' makes it current
     again. 'dfs-core settings' shows how long versions are kept.
     """
     refuse_folders(key)
@@ -279,9 +279,9 @@ def _version_row(entry: KeyEntry, named: Callable[[str], str]) -> tuple[str, str
 @at_option
 @click.option(
     "--since",
-    metavar="MOMENT",
+    metavar="TIME",
     type=MOMENT,
-    help="With -r: only what was removed within the last 10m, 2h or 3d, or since a time such as 2026-12-01T18:00.",
+    help="With -r: only keys removed since TIME, like 2026-12-01T18:00, or 10m, 2h or 3d (ago).",
 )
 @click.option("--delete", is_flag=True, help="With -r and --at: also remove the keys that did not exist then.")
 @click.option("--dry-run", is_flag=True, help="With -r: only list what would be restored.")
@@ -300,11 +300,11 @@ def restore(
 ) -> int:
     """Make an older version of KEY current again, or undo its removal.
 
-    This makes a new version, so the replaced one stays in the history. No bytes are copied. 'restore -r KEY' restores
-    what 'rm -r KEY' removed, as far as its history is kept; existing keys are not changed.
+    This creates a new version, so the replaced one stays in the history. No data is copied. 'restore -r KEY' restores
+    the keys that 'rm -r KEY' removed, unless their history has expired; existing keys are not changed.
 
-    With -r and --at, everything below KEY/ gets the content that it had then. Keys that were added later stay, unless
-    --delete is given.
+    With -r and --at, every file below KEY/ gets the content that it had at that time. Keys that were added later are
+    kept, unless --delete is given.
 
     Example: dfs-core restore -r Pictures --at 2d
     """
@@ -317,9 +317,11 @@ def restore(
     if delete and not at:
         raise click.UsageError("--delete needs --at")
 
-    async def bring_back(client: Client) -> int:
+    async def run(client: Client) -> int:
         if recursive and at:
-            return await _restore_state(client, key.rstrip("/"), at, delete=delete, dry_run=dry_run, as_json=as_json)
+            return await _restore_folder_at(
+                client, key.rstrip("/"), at, delete=delete, dry_run=dry_run, as_json=as_json
+            )
         if recursive:
             return await _restore_removed(client, key.rstrip("/"), since, dry_run=dry_run, as_json=as_json)
         outcome = await decision_of(client, client.restore(key, version or 0, at=at))
@@ -329,11 +331,11 @@ def restore(
             out(f"restored {printable(key)}: {format_size(outcome.size)}, now version {outcome.version}")
         return 0
 
-    return with_client(where, bring_back)
+    return with_client(where, run)
 
 
-class _Restored(Report):
-    """Counts restored keys and reports failures."""
+class _RestoreReport(Report):
+    """Progress reporter of `restore -r`: collects the restored keys and reports failures."""
 
     def __init__(self, as_json: bool) -> None:
         super().__init__("restoring")
@@ -350,36 +352,36 @@ async def _restore_removed(client: Client, prefix: str, since: datetime | None, 
 
     oldest_ms = 0 if since is None else int(since.timestamp() * 1000)
 
-    async def wanted() -> AsyncIterator[KeyEntry]:
+    async def to_restore() -> AsyncIterator[KeyEntry]:
         async for entry in removed_below(client, prefix):
             if entry.stored_ms >= oldest_ms:
                 yield entry
 
     if dry_run:
-        return await _list_wanted(wanted(), as_json=as_json)
+        return await _print_dry_run(to_restore(), as_json=as_json)
     if since is None:
-        await _note_days(wanted())
-    report = _Restored(as_json)
-    await restore_all(wanted(), report, lambda key: decision_of(client, client.restore(key)))
+        await _suggest_since(to_restore())
+    report = _RestoreReport(as_json)
+    await restore_all(to_restore(), report, lambda key: decision_of(client, client.restore(key)))
     if not report.keys and not report.errors:
         lately = "" if since is None else f" in the last {format_duration(time.time() - since.timestamp())}"
         raise NotFound(f"nothing was removed below {prefix}/{lately}, or its history has expired")
     if not as_json:
-        out(f"restored {counted(_files(report.keys), 'key')} below {printable(prefix)}/")
+        out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(prefix)}/")
     return exit_code_of_all(report.errors)
 
 
-async def _note_days(removals: AsyncIterator[KeyEntry]) -> None:
-    """Say how to restore only the latest removals, if they were not all made together."""
+async def _suggest_since(removals: AsyncIterator[KeyEntry]) -> None:
+    """Suggest --since if the removals to be restored span a day or more, as the user may want only the latest."""
     times_ms = [entry.stored_ms async for entry in removals]
     if times_ms and max(times_ms) - min(times_ms) >= _DAY_MS:
         first, last = (format_wall(when).partition(" ")[0] for when in (min(times_ms), max(times_ms)))
-        say(f"restoring what was removed or renamed from {first} to {last}; '--since {last}' restores only the latest")
+        say(f"restoring keys removed or renamed from {first} to {last}; '--since {last}' restores only the latest")
 
 
-async def _list_wanted(wanted: AsyncIterator[KeyEntry], *, as_json: bool) -> int:
+async def _print_dry_run(to_restore: AsyncIterator[KeyEntry], *, as_json: bool) -> int:
     count = 0
-    async for entry in wanted:
+    async for entry in to_restore:
         count += not is_folder_key(entry.key)
         if as_json:
             out_json(entry)
@@ -390,10 +392,10 @@ async def _list_wanted(wanted: AsyncIterator[KeyEntry], *, as_json: bool) -> int
     return 0
 
 
-async def _restore_state(
+async def _restore_folder_at(
     client: Client, prefix: str, at: datetime, *, delete: bool, dry_run: bool, as_json: bool
 ) -> int:
-    """Give a folder the content that it had at a moment."""
+    """Restore the folder `prefix` to its content at the time `at`, and return the exit code."""
     from dfs_core.client import restore_all
 
     await note_expiry(client, at)
@@ -402,7 +404,7 @@ async def _restore_state(
         raise nothing_then(below)
     newer: list[str] = []
 
-    async def wanted() -> AsyncIterator[KeyEntry]:
+    async def to_restore() -> AsyncIterator[KeyEntry]:
         async for change in client.changes(below, at, folders=True):
             before, now = change.before, change.now
             if before is None and now is not None:
@@ -411,17 +413,17 @@ async def _restore_state(
                 yield before
 
     if dry_run:
-        await _list_wanted(wanted(), as_json=as_json)
-        say(f"{counted(_files(newer), 'newer key')} would {'be removed' if delete else 'stay'}")
+        await _print_dry_run(to_restore(), as_json=as_json)
+        say(f"{counted(_count_files(newer), 'newer key')} would {'be removed' if delete else 'stay'}")
         return 0
-    report = _Restored(as_json)
-    await restore_all(wanted(), report, lambda key: decision_of(client, client.restore(key, at=at)))
+    report = _RestoreReport(as_json)
+    await restore_all(to_restore(), report, lambda key: decision_of(client, client.restore(key, at=at)))
     for start in range(0, len(newer) if delete else 0, LIST_PAGE_MAX):
         await decision_of(client, client.remove(newer[start : start + LIST_PAGE_MAX]))
     if not as_json:
-        out(f"restored {counted(_files(report.keys), 'key')} below {printable(below)}")
+        out(f"restored {counted(_count_files(report.keys), 'key')} below {printable(below)}")
         if newer:
-            out(f"{'removed' if delete else 'left'} {counted(_files(newer), 'newer key')}")
+            out(f"{'removed' if delete else 'kept'} {counted(_count_files(newer), 'newer key')}")
     return exit_code_of_all(report.errors)
 
 

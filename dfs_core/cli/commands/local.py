@@ -1,4 +1,4 @@
-"""`dfs-core local`: a cluster of several real nodes on this machine."""
+"""`dfs-core local`: run a cluster of several node processes on this machine."""
 
 from __future__ import annotations
 
@@ -17,15 +17,16 @@ from dfs_core.local.state import PORT_MAX, PORT_MIN
 from dfs_core.paths import own_node
 from dfs_core.util.format import shell_word, short_id
 
-root_option = click.option("--root", metavar="DIR", type=PATH, help="Folder of the cluster. Default: below DFS_HOME.")
+root_option = click.option("--root", metavar="DIR", type=PATH, help="Cluster directory. Default: below DFS_HOME.")
 
 
 @click.group()
 def local() -> None:
-    """Run a cluster of several nodes on this machine, to try dfs out. The dashboard uses the same one.
+    """Run a cluster of several nodes on this machine, to try out dfs. The dashboard uses the same cluster.
 
-    The nodes are real and continue to run after the command. Commands without --control or --data-dir use the first one
-    that answers, unless this machine has a node of its own ('dfs-core init', 'dfs-core join').
+    The nodes are ordinary node processes and keep running after the command exits. Commands without --control or
+    --data-dir use the first of them that responds, unless this machine has its own node ('dfs-core init', 'dfs-core
+    join').
     """
 
 
@@ -35,9 +36,13 @@ def local() -> None:
     type=WholeNumber(1, 50),
     default=NODES_DEFAULT,
     show_default=True,
-    help=("Least number of nodes that run."),
+    help=("Minimum number of running nodes."),
 )
-@click.option("--base-port", type=WholeNumber(1024, 65000), help="First port. Default: 3000, 7000, 5000.")
+@click.option(
+    "--base-port",
+    type=WholeNumber(1024, 65000),
+    help="Port of the first node. Default: the nodes use 3000, 7000, 5000, 5001 and so on.",
+)
 @root_option
 @json_option
 def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> int:
@@ -55,10 +60,10 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
     try:
         cluster = run_async(start())
     except KeyboardInterrupt:
-        going = [node.name for node in LocalCluster(root).nodes() if node.pid is not None]
-        if going:
-            named = f" --root {shell_word(str(root))}" if root else ""
-            say(f"{', '.join(going)} already started and keep running; 'dfs-core local down{named}' stops them")
+        running = [node.name for node in LocalCluster(root).nodes() if node.pid is not None]
+        if running:
+            root_flag = f" --root {shell_word(str(root))}" if root else ""
+            say(f"{', '.join(running)} already started and still running; 'dfs-core local down{root_flag}' stops them")
         raise
     _show(cluster, as_json)
     if fresh and not as_json:
@@ -71,25 +76,25 @@ def up(nodes: int, base_port: int | None, root: Path | None, as_json: bool) -> i
 
 @local.command()
 @click.option("--name", default="", help="Name of the node. Default: the next number (n4).")
-@click.option("--folder", metavar="DIR", type=PLACE, default="", help="Folder of the node. Default: below --root.")
+@click.option("--folder", metavar="DIR", type=PLACE, default="", help="Data directory. Default: below --root.")
 @click.option("--port", type=WholeNumber(PORT_MIN, PORT_MAX), help="Port of the node. Default: the next free one.")
 @click.option(
-    "--capacity", type=CAPACITY, help=("Space that the node offers, like 500G. Default: nine tenths of the free space.")
+    "--capacity", type=CAPACITY, help=("Disk space that the node offers, like 500G. Default: 90% of the free space.")
 )
 @click.option(
     "--join",
     "line",
-    metavar="LINE",
-    help=("Join with this invitation of the same cluster ('-': read it from standard input)."),
+    metavar="INVITATION",
+    help=("Join with this invitation to the local cluster ('-' reads it from standard input)."),
 )
 @root_option
 @json_option
 def add(
     name: str, folder: str, port: int | None, capacity: int | None, line: str | None, root: Path | None, as_json: bool
 ) -> int:
-    """Create one more node on this machine, let it join the local cluster, and start it.
+    """Add a node to the local cluster and start it.
 
-    Nothing is changed if a port is in use, a folder is not empty or a name is taken.
+    Nothing is changed if the port is in use, the directory is not empty, or the name is taken.
     """
     from dfs_core.cli.commands.node import typed_invitation
 
@@ -97,8 +102,8 @@ def add(
     invitation = typed_invitation() if line == "-" else line or ""
     if line is not None and not invitation:
         raise InvalidInput("no invitation was given; print one with 'dfs-core invite' on a node of the cluster")
-    wish = NodeWish(name, folder, port or 0, capacity or 0, invitation)
-    added = run_async(cluster.add(lambda node, step: say(f"{node}: {step}"), wish))
+    request = NodeWish(name, folder, port or 0, capacity or 0, invitation)
+    added = run_async(cluster.add(lambda node, step: say(f"{node}: {step}"), request))
     if as_json:
         out_json(added)
     else:
@@ -118,7 +123,7 @@ def down(root: Path | None) -> int:
 @root_option
 @json_option
 def status(root: Path | None, as_json: bool) -> int:
-    """Show the nodes and whether they run."""
+    """Show the nodes of the local cluster and whether they are running."""
     _show(LocalCluster(root), as_json)
     return 0
 

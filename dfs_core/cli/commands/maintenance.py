@@ -1,4 +1,7 @@
-"""`dfs-core health`, `lost`, `workers`, `scrub`, `repair`, `verify` and `collect`: chunks and the work on them."""
+"""Commands that check, repair and garbage-collect chunks.
+
+They are `health`, `lost`, `workers`, `scrub`, `repair`, `verify` and `collect`.
+"""
 
 from __future__ import annotations
 
@@ -35,66 +38,67 @@ if TYPE_CHECKING:
 
 HEALTHY = "HEALTHY"
 
-_TITLES = ("KEY", "VERSION", "SIZE", "CHUNKS", "TOO FEW COPIES", "FEWEST")
+_HEALTH_TITLES = ("KEY", "VERSION", "SIZE", "CHUNKS", "UNDER-REPLICATED", "FEWEST COPIES")
 
-_NUMBERS = frozenset((1, 2, 3, 4, 5))
+_HEALTH_NUMERIC_COLUMNS = frozenset((1, 2, 3, 4, 5))
 
 
 @click.command()
-@click.option("--items", is_flag=True, help="List the files whose chunks have too few copies.")
+@click.option("--items", is_flag=True, help="List the files with under-replicated chunks.")
 @json_option
 @with_node
 async def health(client: Client, items: bool, as_json: bool) -> int:
-    """Show the health of all stored chunks, as counted by the leader. Every node reports the same.
+    """Show the health of all stored chunks. The leader counts them, so every node gives the same report.
 
-    --items lists the files behind the numbers: how many of their chunks have too few copies, and how many copies the
-    worst chunk has. Ask a full node for that. Exit code 0: HEALTHY, 1: anything else.
+    --items lists the affected files, each with its number of under-replicated chunks and the fewest copies that any of
+    its chunks has. This needs a full node. The exit code is 0 if the cluster is HEALTHY, and 1 otherwise.
 
-    Copies are compared with the setting 'copies' (3). So files on a single node are AT RISK and on two nodes DEGRADED,
-    until more nodes join or 'dfs-core settings copies' asks for fewer.
+    The target number of copies is the setting 'copies' (default: 3). Files are therefore AT RISK in a cluster of one
+    node and DEGRADED in a cluster of two, until more nodes join or you lower the target with 'dfs-core settings
+    copies'.
     """
     found = await client.health()
     if not items:
         if as_json:
             out_json(found)
         else:
-            out_facts(facts_of(found))
+            out_facts(health_fields(found))
         return OK if found.state == HEALTHY else PART
-    short = [item async for item in client.short_files()]
+    under_replicated = [item async for item in client.short_files()]
     if as_json:
-        out_json(*short)
-    elif short:
-        out_table(_TITLES, [_row(item) for item in short], right=_NUMBERS)
+        out_json(*under_replicated)
+    elif under_replicated:
+        out_table(_HEALTH_TITLES, [_health_row(item) for item in under_replicated], right=_HEALTH_NUMERIC_COLUMNS)
     else:
-        out("every chunk of every file has all wanted copies")
-    return OK if found.state == HEALTHY and not short else PART
+        out("no file is under-replicated")
+    return OK if found.state == HEALTHY and not under_replicated else PART
 
 
-def facts_of(found: HealthFound) -> list[tuple[str, str]]:
-    """The report as pairs of name and value. Zero counts are left out."""
+def health_fields(found: HealthFound) -> list[tuple[str, str]]:
+    """Return the health report as (label, value) rows for printing. Counts of zero are omitted."""
     report = found.report
     spread = ", ".join(f"{chunks:,} with {copies}" for copies, chunks in enumerate(report.copies_found) if chunks)
-    facts = [
+    fields = [
         ("health", "; ".join((found.state, *found.reasons))),
         ("counted", "not yet" if found.age_s < 0 else f"{format_duration(found.age_s)} ago"),
         ("chunks", f"{report.chunks:,}, {format_size(report.bytes)}"),
         ("copies", spread),
-        ("too few copies", _few(report.under_chunks, report.under_bytes)),
-        ("out of reach", counted(report.absent_chunks, "chunk") if report.absent_chunks else ""),
+        ("under-replicated", _amount_if_any(report.under_chunks, report.under_bytes)),
+        ("unreachable", counted(report.absent_chunks, "chunk") if report.absent_chunks else ""),
         ("lost", counted(report.lost_chunks, "chunk") if report.lost_chunks else ""),
         ("misplaced", counted(report.surplus_copies, "copy") if report.surplus_copies else ""),
-        ("no references", _few(report.unknown_chunks, report.unknown_bytes)),
+        ("unreferenced", _amount_if_any(report.unknown_chunks, report.unknown_bytes)),
         ("repair", repair_in_words(report.repair)),
     ]
-    return [fact for fact in facts if fact[1]]
+    return [field for field in fields if field[1]]
 
 
-def _few(chunks: int, size_bytes: int) -> str:
+def _amount_if_any(chunks: int, size_bytes: int) -> str:
     return f"{counted(chunks, 'chunk')}, {format_size(size_bytes)}" if chunks else ""
 
 
 def repair_in_words(repair: Repair) -> str:
-    """Progress, rate and remaining time; empty if nothing is being repaired."""
+    """Format the progress, rate and remaining time of the running repair. Returns "" if nothing is being repaired."""
     if not repair.left:
         return ""
     done = f"{repair.total - repair.left:,} of {counted(repair.total, 'copy')} made"
@@ -102,7 +106,7 @@ def repair_in_words(repair: Repair) -> str:
     return done + rate + (f", done in {format_duration(repair.eta_s)}" if repair.eta_s >= 0 else "")
 
 
-def _row(item: HealthItem) -> tuple[str, ...]:
+def _health_row(item: HealthItem) -> tuple[str, ...]:
     return (
         printable(item.key),
         str(item.version),
@@ -115,16 +119,16 @@ def _row(item: HealthItem) -> tuple[str, ...]:
 
 _LOST_TITLES = ("KEY", "VERSION", "SIZE", "CHUNKS", "LOST")
 
-_LOST_NUMBERS = frozenset((1, 2, 3, 4))
+_LOST_NUMERIC_COLUMNS = frozenset((1, 2, 3, 4))
 
 
 @click.command()
 @click.argument("keys", nargs=-1, type=KEY, metavar="[KEY]...")
-@click.option("--from", "source", type=PATH, help="Restore the lost chunks of KEY from this intact copy.")
+@click.option("--from", "source", type=PATH, help="Restore the lost chunks of KEY from this intact local file.")
 @click.option(
     "--version", "version", type=WholeNumber(1), help="With --from: repair this version, not the current one."
 )
-@click.option("--give-up", is_flag=True, help="Delete the older versions with lost chunks, of KEY or of all keys.")
+@click.option("--give-up", is_flag=True, help="Permanently delete the listed older versions.")
 @yes_option
 @json_option
 @node_options
@@ -137,66 +141,69 @@ def lost(
     as_json: bool,
     where: Where,
 ) -> int:
-    """List the versions that cannot be read completely, because no node has a copy of some of their chunks.
+    """List the file versions that cannot be read in full, because no node has a copy of some of their chunks.
 
-    KEY may be a folder. Without it, all keys are listed.
+    KEY may be a folder. Without KEY, all keys are checked.
 
-    A chunk on a node that is away is not lost: start that node first. To repair a current version, store an intact
-    original again with 'dfs-core store'. For an older version, --from FILE restores its chunks from a copy of the
-    file. --give-up deletes the listed older versions permanently, after asking; 'health' then no longer says LOST.
+    A chunk on an offline node is not lost: start that node first. To repair a current version, store an intact original
+    again with 'dfs-core store'. To repair an older version, pass a copy of the file with --from FILE. --give-up
+    permanently deletes the listed older versions after confirmation, so that 'health' no longer reports them as LOST.
     Current versions stay until they are restored, replaced or removed.
 
-    Exit code 0: nothing is lost, or everything was restored or given up. 1: something is still lost.
+    The exit code is 0 if nothing is lost, or everything was restored or given up, and 1 if something is still lost.
     """
     if source is not None and (len(keys) != 1 or give_up):
         raise click.UsageError("--from FILE restores one KEY; name exactly one")
     if version is not None and source is None:
         raise click.UsageError("--version needs --from FILE")
 
-    async def talk(client: Client) -> int:
+    async def run(client: Client) -> int:
         if source is not None:
             return await _restore_chunks(client, keys[0], source, version or 0, as_json=as_json)
         found = [item async for item in client.short_files() if item.lost]
         if keys:
-            found = await _only_below(client, found, keys)
+            found = await _filter_by_keys(client, found, keys)
         if as_json:
             out_json(*found)
         elif found:
-            out_table(_LOST_TITLES, [_lost_row(item) for item in found], right=_LOST_NUMBERS)
+            out_table(_LOST_TITLES, [_lost_row(item) for item in found], right=_LOST_NUMERIC_COLUMNS)
         else:
-            out(_none(0 if keys else (await client.health()).report.lost_chunks))
+            out(_no_lost_files_text(0 if keys else (await client.health()).report.lost_chunks))
         if give_up and found:
             return await _abandon_versions(client, found, yes=yes)
         if found:
             say(MEND_LOST())
         return PART if found else OK
 
-    return with_client(where, talk)
+    return with_client(where, run)
 
 
-async def _only_below(client: Client, found: Sequence[HealthItem], keys: Sequence[str]) -> list[HealthItem]:
-    """The items of these keys and folders. KeyNotFound: there is none with this name, so nothing is known of it."""
+async def _filter_by_keys(client: Client, found: Sequence[HealthItem], keys: Sequence[str]) -> list[HealthItem]:
+    """Return the items of `found` that match one of `keys`, each of which names a file or a folder.
 
-    def is_meant(item: HealthItem, name: str) -> bool:
+    Raises KeyNotFound if one of `keys` does not exist, so that a typo does not look like "nothing is lost".
+    """
+
+    def matches(item: HealthItem, name: str) -> bool:
         return f"{one_spelling(item.key)}/".startswith(f"{one_spelling(name)}/")
 
     names = [key.rstrip("/") for key in keys]
     for name in names:
-        if (
-            not any(is_meant(item, name) for item in found)
-            and not (await client.page_keys(f"{name}/", limit=1)).entries
-        ):
+        if not any(matches(item, name) for item in found) and not (await client.page_keys(f"{name}/", limit=1)).entries:
             await client.page_history(name, limit=1)
-    return [item for item in found if any(is_meant(item, name) for name in names)]
+    return [item for item in found if any(matches(item, name) for name in names)]
 
 
-def _none(lost_chunks: int) -> str:
-    """Report that no file has lost chunks, although `lost_chunks` may be counted."""
+def _no_lost_files_text(lost_chunks: int) -> str:
+    """Return the message for the case that no file has lost chunks.
+
+    `lost_chunks` is the cluster's total of lost chunks. If it is not zero, they belong to catalog snapshots.
+    """
     if not lost_chunks:
         return "no chunk is known to be lost"
     return (
-        f"{counted(lost_chunks, 'chunk')} of catalog snapshots lost, but none of a file: make a new snapshot with "
-        "'dfs-core recovery snapshot'; the damaged ones are deleted later"
+        f"{counted(lost_chunks, 'chunk')} of catalog snapshots lost, but no file is affected: take a new snapshot with "
+        "'dfs-core recovery snapshot'; the damaged snapshots are deleted later"
     )
 
 
@@ -217,9 +224,7 @@ async def _restore_chunks(client: Client, key: str, source: Path, version: int, 
     else:
         out(f"{printable(key)}, version {found.version}: {counted(found.mended, 'chunk')} restored")
     if found.missing:
-        say(
-            f"{counted(found.missing, 'chunk')} still missing: {source} has other content there than the stored version"
-        )
+        say(f"{counted(found.missing, 'chunk')} still missing: those parts of {source} differ from the stored version")
     return PART if found.missing else OK
 
 
@@ -244,9 +249,9 @@ async def _abandon_versions(client: Client, found: Sequence[HealthItem], *, yes:
 
 ALL = "all"
 
-TITLES = ("WORKER", "STATE", "WAITING", "OLDEST", "DONE", "RATE", "PACE", "NOW", "LAST ERROR")
+WORKER_TITLES = ("WORKER", "STATE", "WAITING", "OLDEST", "DONE", "RATE", "PACE", "NOW", "LAST ERROR")
 
-NUMBERS = frozenset((2, 3, 4, 5, 6))
+WORKER_NUMERIC_COLUMNS = frozenset((2, 3, 4, 5, 6))
 
 
 _PACE = click.FloatRange(0.0)
@@ -259,12 +264,12 @@ _PACE = click.FloatRange(0.0)
 @json_option
 @node_options
 def workers(action: str | None, name: str | None, value: str | None, as_json: bool, where: Where) -> int:
-    """Show the background workers of a node, or control the worker NAME ('all': every worker).
+    """Show the background workers of a node, or control the worker NAME ('all' selects every worker).
 
-    'pause NAME' stops it after its current step until 'resume NAME'. 'pace NAME VALUE' sets how long it rests after
-    each step, as a multiple of the step's duration: 0 never rests, 1 works half of the time. 'hours NAME 1-6' lets it
-    work only at these hours of the day, unless it is asked for, so that a disk can rest; 'any' ends this. All of this
-    applies to the answering node and holds across restarts.
+    'pause NAME' stops a worker after its current step, until 'resume NAME'. 'pace NAME VALUE' throttles it: after each
+    step, it sleeps for VALUE times the step's duration, so 0 is full speed and 1 is half speed. 'hours NAME 1-6' limits
+    its scheduled work to these hours of the day, so that a disk can spin down; 'hours NAME any' removes the limit.
+    These settings apply only to the queried node, and persist across restarts.
     """
     if action is not None and name is None:
         raise click.UsageError(
@@ -272,12 +277,12 @@ def workers(action: str | None, name: str | None, value: str | None, as_json: bo
         )
     if (action in ("pace", "hours")) != (value is not None):
         raise click.UsageError(
-            "'workers pace NAME VALUE' and 'workers hours NAME HOURS' need a value, nothing else does"
+            "'workers pace NAME VALUE' and 'workers hours NAME HOURS' need a value; the other actions take none"
         )
     pace = _PACE(value) if action == "pace" else 0.0
     hours = value if action == "hours" and value else "any"
 
-    async def talk(client: Client) -> int:
+    async def run(client: Client) -> int:
         found = await client.workers()
         if action is not None and name is not None:
             chosen = [one.name for one in found] if name == ALL else [name]
@@ -287,14 +292,14 @@ def workers(action: str | None, name: str | None, value: str | None, as_json: bo
         elif not found:
             raise InvalidInput("this node has no background workers")
         else:
-            out_table(TITLES, [row_of(status) for status in found], right=NUMBERS)
+            out_table(WORKER_TITLES, [worker_row(status) for status in found], right=WORKER_NUMERIC_COLUMNS)
         return 0
 
-    return with_client(where, talk)
+    return with_client(where, run)
 
 
-def row_of(status: WorkerStatus) -> tuple[str, ...]:
-    """One worker, under TITLES."""
+def worker_row(status: WorkerStatus) -> tuple[str, ...]:
+    """Format the status of a worker as a table row with the columns of `WORKER_TITLES`."""
     rate = f"{format_size(int(status.rate_bytes))}/s" if status.rate_bytes >= 1 else f"{status.rate:.1f}/s"
     error = f"{status.last_error} ({format_duration(status.last_error_s)} ago)" if status.last_error else ""
     return (
@@ -310,7 +315,7 @@ def row_of(status: WorkerStatus) -> tuple[str, ...]:
     )
 
 
-_LOOK_S = 0.5
+_POLL_S = 0.5
 
 
 @click.command()
@@ -318,42 +323,43 @@ _LOOK_S = 0.5
 @json_option
 @with_node
 async def scrub(client: Client, now: bool, as_json: bool) -> int:
-    """Show how far a node is with checking its chunks; with --now, check all of them.
+    """Show the progress of a node's scrub pass, or with --now, check all its chunks immediately.
 
-    Every chunk is read again and compared with its address, at the end also the catalog with its digest. Damaged copies
-    are set aside and replaced from other nodes; each is reported in the node's log. Exit code 1 if --now found any.
+    A scrub pass reads every chunk and verifies it against its hash, and finally verifies the catalog against its
+    digest. Damaged copies are quarantined, replaced from other nodes, and reported in the node's log. The exit code is
+    1 if --now found damage.
     """
     status = await client.start_scrub() if now else await client.scrub()
     if now:
-        ends, progress = status.tours, StatusLine()
-        while status.tours == ends:
+        passes_before, progress = status.tours, StatusLine()
+        while status.tours == passes_before:
             found = f"{status.damaged:,} damaged"
             progress.show(f"checked {status.checked:,} of {counted(status.total, 'chunk')}, {found}")
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
             progress.remove()
             status = await client.scrub()
     if as_json:
         out_json(status)
     elif now:
-        out(_ended(status))
+        out(_last_pass_text(status))
     else:
-        out_facts(_facts(status))
+        out_facts(_scrub_fields(status))
     return PART if now and (status.last_damaged or status.missing or status.catalog) else OK
 
 
-def _ended(status: ScrubStatus) -> str:
+def _last_pass_text(status: ScrubStatus) -> str:
     found = f"{counted(status.last_checked, 'chunk')} checked, {status.last_damaged:,} damaged"
     gone = f", {status.missing:,} missing" if status.missing else ""
-    again = "; damaged and missing ones are being replaced" if status.last_damaged or status.missing else ""
+    again = "; damaged and missing copies are being replaced" if status.last_damaged or status.missing else ""
     return found + gone + again + (f"; {status.catalog}" if status.catalog else "")
 
 
-def _facts(status: ScrubStatus) -> list[tuple[str, str]]:
+def _scrub_fields(status: ScrubStatus) -> list[tuple[str, str]]:
     passed, period = format_duration(status.elapsed_s), format_duration(status.period_s)
     return [
         ("checked", f"{status.checked:,} of {counted(status.total, 'chunk')}, {status.damaged:,} damaged"),
-        ("since", f"{passed}, of {period}{': late' if status.late else ''}"),
-        ("before", _ended(status) if status.tours else "no check has been completed yet"),
+        ("elapsed", f"{passed} of {period}{', behind schedule' if status.late else ''}"),
+        ("last pass", _last_pass_text(status) if status.tours else "no scrub pass has been completed yet"),
     ]
 
 
@@ -361,10 +367,10 @@ def _facts(status: ScrubStatus) -> list[tuple[str, str]]:
 @json_option
 @with_node
 async def repair(client: Client, as_json: bool) -> int:
-    """Start all waiting repairs in the whole cluster now.
+    """Start all pending repairs in the cluster now.
 
-    The cluster also repairs by itself, with pauses after failures. This shows the repair workers of the answering
-    node; 'dfs-core status' and 'peers' show the others. Exit code 1 if some nodes did not answer.
+    The cluster also repairs automatically, but backs off after failures. This command shows the repair workers of the
+    queried node; 'dfs-core status' and 'peers' show the other nodes. The exit code is 1 if a node did not respond.
     """
     started = await client.repair()
     if as_json:
@@ -373,8 +379,8 @@ async def repair(client: Client, as_json: bool) -> int:
         out(f"{counted(len(started.hurried), 'node')} repairing missing and misplaced copies")
         named = await names_of(client) if started.silent else short_id
         for node in started.silent:
-            say(f"no answer from {named(node)}; it repairs when it is back")
-        out_table(TITLES, [row_of(status) for status in started.workers], right=NUMBERS)
+            say(f"no response from {named(node)}; it will repair its copies when it is back online")
+        out_table(WORKER_TITLES, [worker_row(status) for status in started.workers], right=WORKER_NUMERIC_COLUMNS)
     return PART if started.silent else OK
 
 
@@ -383,10 +389,10 @@ async def repair(client: Client, as_json: bool) -> int:
 @json_option
 @with_node
 async def verify(client: Client, keys: tuple[str, ...], as_json: bool) -> int:
-    """Read every copy of these keys' chunks on the nodes that hold them, and replace damaged or missing ones.
+    """Read every copy of the chunks of each KEY on the nodes that hold them, and replace damaged or missing copies.
 
-    Exit code 0: every copy is good. 1: some are damaged or missing (they are being replaced) or cannot be reached.
-    4: a chunk has no good copy.
+    The exit code is 0 if every copy is intact, 1 if some are unreachable, damaged or missing (the latter two are being
+    replaced), and 4 if a chunk has no intact copy.
     """
     codes = []
     for key in keys:
@@ -400,11 +406,11 @@ async def verify(client: Client, keys: tuple[str, ...], as_json: bool) -> int:
             out_json(found)
         else:
             out(f"{printable(key)}: {verified_words(found)[0]}")
-        codes.append(_code(found))
+        codes.append(_verify_exit_code(found))
     return codes[0] if len(set(codes)) == 1 else PART
 
 
-def _code(found: KeyVerified) -> int:
+def _verify_exit_code(found: KeyVerified) -> int:
     if found.lost:
         return exit_code_of(ChunkCorrupt("", ""))
     return PART if found.damaged or found.missing or found.unreachable else OK
@@ -415,21 +421,21 @@ def _code(found: KeyVerified) -> int:
 @json_option
 @with_node
 async def collect(client: Client, dry_run: bool, as_json: bool) -> None:
-    """Delete chunks that have had no references for the grace time ('settings grace_ms').
+    """Run garbage collection now: delete chunks that have been unreferenced for the grace period ('settings grace_ms').
 
-    The cluster does this by itself. Sizes are those of one copy each.
+    The cluster also does this automatically. Sizes are for one copy.
     """
     report = await decision_of(client, client.collect(dry_run=dry_run))
     if as_json:
         out_json(report)
         return
     if report.off:
-        say(f"nothing can be collected at the moment: {report.off}")
-    for line in _lines(report, dry_run=dry_run or bool(report.off)):
+        say(f"garbage collection is not possible at the moment: {report.off}")
+    for line in _gc_lines(report, dry_run=dry_run or bool(report.off)):
         out(line)
 
 
-def _lines(report: CollectReported, *, dry_run: bool) -> list[str]:
+def _gc_lines(report: CollectReported, *, dry_run: bool) -> list[str]:
     pending = report.pending
     lines = [f"{'can be deleted' if dry_run else 'deletion started'}: {_amount(report.chunks, report.bytes)}"]
     if pending.condemned_chunks:
@@ -439,9 +445,9 @@ def _lines(report: CollectReported, *, dry_run: bool) -> list[str]:
         waiting, waiting_bytes = waiting - report.chunks, waiting_bytes - report.bytes
     if waiting > 0:
         when = f"; the first is deleted in {format_duration(pending.next_s)}" if pending.next_s > 0 else ""
-        lines.append(f"in their grace time: {_amount(waiting, waiting_bytes)}{when}")
+        lines.append(f"in their grace period: {_amount(waiting, waiting_bytes)}{when}")
     return lines
 
 
 def _amount(chunks: int, size_bytes: int) -> str:
-    return f"{counted(chunks, 'chunk')} of {format_size(size_bytes)}"
+    return f"{counted(chunks, 'chunk')} ({format_size(size_bytes)})"

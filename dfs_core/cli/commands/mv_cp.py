@@ -1,4 +1,4 @@
-"""`dfs-core mv` and `cp`: keys and folders under another name."""
+"""`dfs-core mv` and `cp`: rename or copy keys and folders within the cluster."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from dfs_core.limits import DECISIONS_IN_FLIGHT
 from dfs_core.model.ids import check_key
 from dfs_core.util.format import counted, shell_word
 
-Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # from one key to another
+Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # moves or copies a source key to a target key
 
 
 @click.command()
@@ -31,9 +31,10 @@ Transfer = Callable[[str, str], Coroutine[Any, Any, FileStored]]  # from one key
 @click.option("-r", "recursive", is_flag=True, help="Rename everything below OLD/ to NEW/.")
 @node_options
 def mv(old: str, new: str, recursive: bool, where: Where) -> int:
-    """Rename the key OLD to NEW in one step: readers never see both or neither. NEW/ keeps the last part of OLD.
+    """Rename the key OLD to NEW atomically: readers never see both keys or neither.
 
-    With -r, this is done with each file below OLD/. After an interruption, repeat the command.
+    If NEW ends with '/', OLD is moved into that folder under its own name. With -r, each file below OLD/ is renamed
+    separately. After an interruption, repeat the command.
     """
     return with_client(where, lambda client: _transfer(client, client.move, "moved", old, new, recursive=recursive))
 
@@ -45,7 +46,10 @@ def mv(old: str, new: str, recursive: bool, where: Where) -> int:
 @click.option("--version", "version", type=WholeNumber(1), help="Copy this older version of OLD.")
 @node_options
 def cp(old: str, new: str, recursive: bool, version: int | None, where: Where) -> int:
-    """Store the content of OLD also under NEW. No bytes are copied. NEW/ keeps the last part of OLD."""
+    """Copy the key OLD to NEW. Both keys share the same chunks, so no data is transferred.
+
+    If NEW ends with '/', OLD is copied into that folder under its own name.
+    """
     if recursive and version:
         raise click.UsageError("--version is for one key, and cannot be combined with -r")
 
@@ -59,7 +63,7 @@ def cp(old: str, new: str, recursive: bool, version: int | None, where: Where) -
 
 
 async def _transfer(client: Client, transfer: Transfer, done: str, old: str, new: str, *, recursive: bool) -> int:
-    """Copy or move a key, or a folder. `done`: what happened, in one word."""
+    """Copy or move a key or a folder, and return the exit code. `done` is "copied" or "moved", for the output."""
     if not recursive:
         refuse_folders(old)
     old = old.rstrip("/")
@@ -69,13 +73,13 @@ async def _transfer(client: Client, transfer: Transfer, done: str, old: str, new
         return await _transfer_folder(client, keys, transfer, done, old, new)
     outcome = await decision_of(client, transfer(old, new))
     out(f"{done} {printable(old)} to {printable(outcome.key)}")
-    with contextlib.suppress(DfsError):  # it is done, whatever becomes of these questions
+    with contextlib.suppress(DfsError):  # the operation succeeded, even if the queries for these hints fail
         for replaced in (await client.page_history(outcome.key, outcome.version, 1)).entries:
             if not replaced.removed:
                 command = f"dfs-core restore {shell_word(outcome.key)} --version {replaced.version}"
-                say(f"this replaced another {outcome.key}, which comes back with: {command}")
+                say(f"this replaced the existing {outcome.key}; to restore it: {command}")
         if (await client.page_keys(f"{outcome.key}/", limit=1)).entries:
-            say(f"there is also a folder {outcome.key}/; with '/' at the end of the target, the file goes into it")
+            say(f"there is also a folder {outcome.key}/; to put the file into it, end the target with '/'")
     return 0
 
 
@@ -91,19 +95,23 @@ async def _keys_below(client: Client, folder: str) -> list[str]:
 async def _transfer_folder(
     client: Client, keys: Sequence[str], transfer: Transfer, done: str, old: str, new: str
 ) -> int:
-    """`keys`: everything below OLD/, listed before the first one is moved."""
+    """Copy or move `keys` from the folder `old` to the folder `new`, and return the exit code.
+
+    `keys` is everything below `old`, listed before the first key is moved.
+    """
     if f"{old}/".startswith(f"{check_key(new)}/") or new.startswith(f"{old}/"):
         raise InvalidInput(f"{old!r} and {new!r} are the same folder, or one contains the other")
-    depth = old.count("/") + 1  # the store may spell OLD in another Unicode normal form, of another length
-    there = set(await _keys_below(client, new))
+    # Count components, not characters: the stored name may be in another Unicode normal form, with another length.
+    depth = old.count("/") + 1
+    existing = set(await _keys_below(client, new))
     files, replaced, errors = 0, 0, list[DfsError]()
 
     async def one(key: str) -> None:
         nonlocal files, replaced
         try:
-            made = await decision_of(client, transfer(key, f"{new}/{key.split('/', depth)[depth]}"))
+            stored = await decision_of(client, transfer(key, f"{new}/{key.split('/', depth)[depth]}"))
             files += not is_folder_key(key)
-            replaced += made.key in there and not is_folder_key(key)
+            replaced += stored.key in existing and not is_folder_key(key)
         except OF_ONE_FILE as error:
             errors.append(error)
             say(Problem(key, error).text)
@@ -111,5 +119,5 @@ async def _transfer_folder(
     await in_flight(each(keys), one, DECISIONS_IN_FLIGHT)
     out(f"{done} {counted(files, 'file')} from {printable(old)}/ to {printable(new)}/")
     if replaced:
-        say(f"{counted(replaced, 'file')} replaced what had its name; 'dfs-core history KEY' lists older versions")
+        say(f"overwrote {counted(replaced, 'existing file')}; 'dfs-core history KEY' lists older versions")
     return exit_code_of_all(errors)

@@ -1,4 +1,4 @@
-"""`dfs-core init`, `join`, `node` and `downgrade`: this machine's own node."""
+"""`dfs-core init`, `join`, `node` and `downgrade`: create, run and downgrade this machine's node."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from dfs_core.errors import ConfigError, Expelled, InvalidInput
 from dfs_core.paths import node_data_dir, operator_dir
 from dfs_core.util.format import format_size, shell_word, short_id
 
-_WHAT_IT_MEANS = (
+_SHEET_INSTRUCTIONS = (
     "Print this sheet or write it down, and keep it away from these machines. Everything in the cluster is encrypted:",
-    "if all full nodes and this sheet are lost, the files can never be read again. Whoever has the sheet can read",
+    "if all full nodes and this sheet are lost, the files can never be read again. Anyone with the sheet can read",
     "everything. When it is in a safe place, run: dfs-core recovery confirm",
 )
 
@@ -26,23 +26,23 @@ data_dir_option = click.option(
     "--data-dir",
     metavar="DIR",
     type=PATH,
-    help="Data folder of the node. Default: DFS_DATA_DIR, else below DFS_HOME.",
+    help="Data directory of the node. Default: DFS_DATA_DIR, else below DFS_HOME.",
 )
 listen_option = click.option(
-    "--listen", metavar="HOST:PORT", help="Address for other nodes. Default: 0.0.0.0:7420. Port 0: a free one."
+    "--listen", metavar="HOST:PORT", help="Address to listen on. Default: 0.0.0.0:7420. Port 0 picks a free port."
 )
 name_option = click.option("--name", help="Name of this machine in the cluster. Default: its host name.")
-zone_option = click.option("--zone", default="", envvar="DFS_ZONE", help="Failure zone: a room, a house, a provider.")
+zone_option = click.option("--zone", default="", envvar="DFS_ZONE", help="Failure zone, like a rack, site or provider.")
 capacity_option = click.option(
     "--capacity",
     type=CAPACITY,
     envvar="DFS_CAPACITY",
-    help=("Space that the node offers, like 500G; 0: it stores no chunks. Default: nine tenths of the free space."),
+    help=("Disk space that the node offers, like 500G; 0 to store no chunks. Default: 90% of the free space."),
 )
 chunks_option = click.option(
     "--chunks",
     metavar="ADDRESS",
-    help="Keep the chunks in object storage: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX?account=NAME or file:///FOLDER."
+    help="Keep the chunks in object storage: s3://BUCKET/PREFIX, az://CONTAINER/PREFIX?account=NAME or file:///DIR."
     " Needs --capacity.",
 )
 away_option = click.option(
@@ -50,7 +50,7 @@ away_option = click.option(
     metavar="DURATION",
     type=DURATION,
     default=0.0,
-    help="This machine comes and goes: it is not missed while it is away for less than this, like 3d.",
+    help="Mark this machine as intermittent, like a laptop: it may be offline for this long, like 3d.",
 )
 start_option = click.option("--start", is_flag=True, help="Then run the node, as 'dfs-core node' does.")
 
@@ -63,7 +63,7 @@ start_option = click.option("--start", is_flag=True, help="Then run the node, as
 @capacity_option
 @chunks_option
 @click.option(
-    "--out-after", type=DURATION, help=("How long a node is down before its copies are made elsewhere. Default: 10m.")
+    "--out-after", type=DURATION, help=("How long a node may be down before its copies are rebuilt. Default: 10m.")
 )
 @start_option
 @json_option
@@ -80,35 +80,37 @@ def init(
 ) -> int:
     """Create a new cluster with this machine as its first node, and print its recovery sheet.
 
-    Existing data is never overwritten. Then run the node with 'dfs-core node' (or --start, at once), and invite the
-    next machine with 'dfs-core invite'.
+    Existing data is never overwritten. Afterwards, run the node with 'dfs-core node' (or add --start to run it
+    immediately), and invite the next machine with 'dfs-core invite'.
     """
-    from dfs_core.server.cluster_init import init as found
+    from dfs_core.server.cluster_init import init as init_cluster
 
-    folder = _folder(data_dir)
-    unusable = _why_not_listening(folder, listen)
+    directory = _resolve_data_dir(data_dir)
+    unusable = _listen_error(directory, listen)
     if unusable is not None and start:
         raise unusable
     settings = {} if out_after is None else {"out_ms": int(out_after * 1000)}
-    capacity = _offered(folder, capacity, chunks)
-    founded = found(folder, listen=listen, zone=zone, capacity=capacity, chunks=chunks, settings=settings, name=name)
+    capacity = _checked_capacity(directory, capacity, chunks)
+    created = init_cluster(
+        directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, settings=settings, name=name
+    )
     if as_json:
-        _out_fields(founded, "node_id", "cluster_id", "data_dir", "recovery_sheet")
+        _out_json_fields(created, "node_id", "cluster_id", "data_dir", "recovery_sheet")
         return _run(data_dir) if start else 0
-    out(founded.recovery_sheet)
+    out(created.recovery_sheet)
     out("")
-    for line in _WHAT_IT_MEANS:
+    for line in _SHEET_INSTRUCTIONS:
         out(line)
     if start:
-        say(f"node {short_id(founded.node_id)} was created in {founded.data_dir} and starts")
+        say(f"node {short_id(created.node_id)} was created in {created.data_dir} and is starting")
         return _run(data_dir)
     say(
-        f"node {short_id(founded.node_id)} was created in {founded.data_dir} and offers {format_size(founded.capacity)}"
+        f"node {short_id(created.node_id)} was created in {created.data_dir} and offers {format_size(created.capacity)}"
     )
     say(how_to_start(data_dir))
-    say("if you have only two machines, then run 'dfs-core settings copies 2': otherwise a third copy stays missing")
+    say("if you have only two machines, run 'dfs-core settings copies 2', or files will stay under-replicated")
     if unusable is not None:
-        say(f"it cannot start yet: {unusable}")
+        say(f"the node cannot start yet: {unusable}")
     _print_how_to_select(data_dir)
     return 0
 
@@ -136,14 +138,16 @@ def join(
     start: bool,
     as_json: bool,
 ) -> int:
-    """Make this machine a node of the cluster that INVITATION comes from ('-': read it from standard input).
+    """Join this machine to a cluster, using an INVITATION from 'dfs-core invite' ('-' reads it from standard input).
 
-    The inviting node must be running. Then run this one with 'dfs-core node' (or --start, at once). An operator's
-    invitation creates a folder (--data-dir, else DFS_OPERATOR_DIR, else 'operator' below DFS_HOME) that --connect uses
-    to reach the cluster.
+    The inviting node must be running. Afterwards, run the new node with 'dfs-core node', or add --start to run it
+    immediately.
+
+    An operator invitation creates no node, but a directory with the credentials that --connect uses. That directory is
+    --data-dir, else DFS_OPERATOR_DIR, else 'operator' below DFS_HOME.
     """
     from dfs_core.crypto.invitation import Invitation
-    from dfs_core.server.cluster_join import join as redeem
+    from dfs_core.server.cluster_join import join as join_cluster
 
     line = typed_invitation() if invitation == "-" else invitation
     if not line.strip():
@@ -153,21 +157,21 @@ def join(
     operator = Invitation.parse(line).role == "operator"
     if operator and (start or away):
         raise InvalidInput(f"an operator has no node: leave out {'--start' if start else '--away'}")
-    folder = operator_dir() if operator and data_dir is None else _folder(data_dir)
+    directory = operator_dir() if operator and data_dir is None else _resolve_data_dir(data_dir)
     if not operator:
-        capacity = _offered(folder, capacity, chunks)
-    joined = redeem(
-        line.strip(), folder, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
+        capacity = _checked_capacity(directory, capacity, chunks)
+    joined = join_cluster(
+        line.strip(), directory, listen=listen, zone=zone, capacity=capacity, chunks=chunks, name=name, away_s=away
     )
     if away and not joined.away_s:
-        say("--away was ignored by an older dfs: upgrade all nodes, then use 'dfs-core layout set NODE --away …'")
+        say("an older node ignored --away: upgrade all nodes, then use 'dfs-core layout set NODE --away …'")
     if as_json:
-        _out_fields(joined, "node_id", "cluster_id", "role", "data_dir")
+        _out_json_fields(joined, "node_id", "cluster_id", "role", "data_dir")
         return _run(data_dir) if start else 0
     if operator:
         out(f"this machine can now control cluster {joined.cluster_id}, as operator {short_id(joined.node_id)}")
-        named = f" --operator-dir {data_dir}" if data_dir else ""
-        say(f"try it: dfs-core status --connect HOST:PORT{named}")
+        dir_argument = f" --operator-dir {data_dir}" if data_dir else ""
+        say(f"try it: dfs-core status --connect HOST:PORT{dir_argument}")
         return 0
     out(f"joined cluster {joined.cluster_id} as {joined.role} node {short_id(joined.node_id)}")
     if start:
@@ -181,16 +185,16 @@ def join(
 @data_dir_option
 @listen_option
 @click.option(
-    "--advertise", metavar="HOST:PORT", multiple=True, help=("Address that other nodes dial, if it is not --listen.")
+    "--advertise", metavar="HOST:PORT", multiple=True, help=("Address that other nodes connect to, if not --listen.")
 )
-@click.option("--map-port", is_flag=True, help="Have the home's router forward the port (UPnP), so that others get in.")
-@click.option("--bootstrap", metavar="HOST:PORT", multiple=True, help="A node of the cluster to dial first.")
+@click.option("--map-port", is_flag=True, help="Forward the port on the router (UPnP), so other nodes can connect.")
+@click.option("--bootstrap", metavar="HOST:PORT", multiple=True, help="A cluster node to connect to first.")
 @click.option(
     "--metrics",
     metavar="HOST:PORT",
-    help=("HOST:PORT for Prometheus. A port alone: this machine only."),
+    help=("Serve Prometheus metrics at this address. A port without a host listens on localhost only."),
 )
-@click.option("--launchd", is_flag=True, hidden=True, help="End with 0 if it must not be started again.")
+@click.option("--launchd", is_flag=True, hidden=True, help="Exit with 0 if the node must not be restarted.")
 def node(
     data_dir: Path | None,
     listen: str | None,
@@ -202,12 +206,12 @@ def node(
 ) -> int:
     """Run this machine's node until Ctrl-C or SIGTERM.
 
-    When it is ready, it prints one line of JSON to standard output: event, node_id, listen, control, pid.
-    Everything else goes to standard error.
+    When the node is ready, it prints one line of JSON to standard output, with the fields event, node_id, listen,
+    control and pid. Everything else goes to standard error.
 
-    A node that was removed, or whose folder was copied or restored from a backup, is refused by the others
-    permanently: it reports this, keeps its data and exits with code 15. Service managers should not restart it then
-    ('dfs-core service' takes care of this).
+    If the node was removed, or its data directory was copied or restored from a backup, the other nodes reject it
+    permanently. It then reports this, keeps its data and exits with code 15. A service manager should not restart it in
+    that case ('dfs-core service' takes care of this).
     """
     try:
         router = "on" if map_port else None
@@ -222,38 +226,47 @@ def node(
 @click.command("downgrade")
 @data_dir_option
 def downgrade_command(data_dir: Path | None) -> int:
-    """Prepare a stopped node's data folder for an older release of dfs.
+    """Prepare a stopped node's data directory for an older release of dfs.
 
-    Newer releases store small chunks together, which older ones cannot read and therefore refuse. This writes each of
-    them as a file again, which takes some minutes for a million. Then install the older release and start the node.
+    Newer releases combine small chunks into pack files, which older releases cannot read. This command writes each
+    chunk to a file of its own again, which takes a few minutes per million chunks. Afterwards, install the older
+    release and start the node.
     """
     from dfs_core.model.layout import SERVES_OBJECTS
     from dfs_core.store.downgrade import downgrade
 
-    place = _folder(data_dir)
-    level = _level_of(place)
+    directory = _resolve_data_dir(data_dir)
+    level = _feature_level_of(directory)
     if level > SERVES_OBJECTS:
         raise InvalidInput(
-            f"dfs 0.2.0 and 0.1.0 cannot use {place}: the cluster has used what they do not know. Nothing was changed."
+            f"dfs 0.2.0 and 0.1.0 cannot use {directory}: the cluster has used newer features. Nothing was changed."
             " 'Going back' in upgrading.md of the documentation says which releases can still be used"
         )
-    out(f"{downgrade(place):,} chunks are files again: {place} can be used by dfs 0.2.0{'' if level else ' and 0.1.0'}")
+    out(
+        f"unpacked {downgrade(directory):,} chunks: {directory} can be used by dfs 0.2.0{'' if level else ' and 0.1.0'}"
+    )
     return 0
 
 
-def _level_of(folder: Path) -> int:
-    """The cluster's level as this node's catalog has it, which older releases may refuse; 0 without a catalog."""
+def _feature_level_of(data_dir: Path) -> int:
+    """Return the cluster's feature level from the catalog in `data_dir`, or 0 if there is no catalog.
+
+    Older releases refuse a feature level that they do not know.
+    """
     from dfs_core.catalog.query import CatalogReader
     from dfs_core.server.db_repair import CATALOG_NAME
 
-    if not (folder / CATALOG_NAME).exists():
+    if not (data_dir / CATALOG_NAME).exists():
         return 0
-    with closing(CatalogReader(folder / CATALOG_NAME)) as catalog:
+    with closing(CatalogReader(data_dir / CATALOG_NAME)) as catalog:
         return catalog.level()
 
 
 def typed_invitation() -> str:
-    """The invitation on standard input: up to the line that completes it, an empty one, or the end."""
+    """Read an invitation from standard input, joining its lines if it was wrapped.
+
+    Stops when the invitation is complete, at an empty line, or at the end of the input.
+    """
     from dfs_core.crypto.invitation import PREFIX, Invitation
 
     text = ""
@@ -265,7 +278,7 @@ def typed_invitation() -> str:
         if not line.strip() or not text.lower().startswith(PREFIX):
             break
         if sys.stdin.isatty():
-            say("this is only a part of an invitation: paste the rest, or press enter if there is none")
+            say("the invitation is incomplete: paste the rest, or press Enter if there is no more")
     return text
 
 
@@ -277,54 +290,61 @@ def _run(data_dir: Path | None, **overrides: object) -> int:
 
     all_imported()
     try:
-        resume()  # what was queued here before this machine was switched off
-    except ConfigError:  # without a home folder, nothing is queued
+        resume()  # send the uploads that were queued before this machine was shut down
+    except ConfigError:  # without a home directory, there is no queue
         pass
-    except OSError as error:  # as in a service of the system, which may not write there
-        say(f"what was queued is not sent until somebody runs 'dfs-core queue': {error}")
-    return run_node(NodeConfig.load(_folder(data_dir), overrides))
+    except OSError as error:  # a system service, for example, may not write to the queue's directory
+        say(f"queued uploads will not be sent until you run 'dfs-core queue': {error}")
+    return run_node(NodeConfig.load(_resolve_data_dir(data_dir), overrides))
 
 
-def _out_fields(made: object, *names: str) -> None:
-    out(json.dumps({name: getattr(made, name) for name in names}))
+def _out_json_fields(result: object, *names: str) -> None:
+    out(json.dumps({name: getattr(result, name) for name in names}))
 
 
-def _folder(data_dir: Path | None) -> Path:
+def _resolve_data_dir(data_dir: Path | None) -> Path:
     return (data_dir or node_data_dir()).absolute()
 
 
-def _offered(folder: Path, capacity: int | None, chunks: str | None) -> int | None:
-    """The capacity; None, which stands for the default, if the disk is smaller. Asks in a terminal."""
+def _checked_capacity(data_dir: Path, capacity: int | None, chunks: str | None) -> int | None:
+    """Return `capacity` if the disk is that large, and otherwise None, which selects the default capacity.
+
+    On a terminal, the user must confirm the default. Raises InvalidInput if they decline.
+    """
     from dfs_core.server.cluster_init import disk_of_new
     from dfs_core.server.config import NodeConfig
 
-    if capacity is None or NodeConfig.load(folder, {"chunks": chunks}).chunks:
+    if capacity is None or NodeConfig.load(data_dir, {"chunks": chunks}).chunks:
         return capacity
-    whole = disk_of_new(folder).total
-    if capacity <= whole:
+    disk_size = disk_of_new(data_dir).total
+    if capacity <= disk_size:
         return capacity
-    say(f"{format_size(capacity)} is more than the disk of {folder} has: {format_size(whole)}")
-    if sys.stdin.isatty() and not confirmed("Offer nine tenths of what is free there instead?"):
-        raise InvalidInput("nothing was done: give another --capacity, or a folder on another disk with --data-dir")
-    say("the node offers nine tenths of what is free there")
+    say(f"{format_size(capacity)} is more than the size of the disk of {data_dir} ({format_size(disk_size)})")
+    if sys.stdin.isatty() and not confirmed("Offer 90% of its free space instead?"):
+        raise InvalidInput(
+            "nothing was done: give a smaller --capacity, or a directory on another disk with --data-dir"
+        )
+    say("the node offers 90% of the disk's free space")
     return None
 
 
 def how_to_start(data_dir: Path | None) -> str:
-    """The commands that start the node in this folder, which was given with --data-dir; None: in the default one."""
-    named = f" --data-dir {shell_word(str(data_dir))}" if data_dir else ""
-    return f"start it: 'dfs-core service install{named}', or in this terminal 'dfs-core node{named}'"
+    """Return a hint with the commands that start the node. `data_dir` is the value of --data-dir, if one was given."""
+    dir_argument = f" --data-dir {shell_word(str(data_dir))}" if data_dir else ""
+    return f"start it: 'dfs-core service install{dir_argument}', or in this terminal 'dfs-core node{dir_argument}'"
 
 
-def _why_not_listening(folder: Path, listen: str | None) -> ConfigError | None:
-    """Why a new node in `folder` could not listen now; None if it could."""
+def _listen_error(data_dir: Path, listen: str | None) -> ConfigError | None:
+    """Return the error that a new node in `data_dir` would get when it opens its port, or None if the port is
+    usable.
+    """
     from dfs_core.server.config import NodeConfig
     from dfs_core.server.members.addresses import check_listening
     from dfs_core.store.data_dir import MARKER_NAME
 
-    if (folder / MARKER_NAME).exists():  # the folder contains a node, which is reported later and may use the port
+    if (data_dir / MARKER_NAME).exists():  # an existing node may be using the port; `init` reports that node later
         return None
-    config = NodeConfig.load(folder, {"listen": listen})
+    config = NodeConfig.load(data_dir, {"listen": listen})
     try:
         check_listening(config.listen)
     except ConfigError as error:
@@ -335,6 +355,6 @@ def _why_not_listening(folder: Path, listen: str | None) -> ConfigError | None:
 def _print_how_to_select(data_dir: Path | None) -> None:
     if data_dir is not None and os.environ.get("DFS_DATA_DIR") is None:
         say(
-            "other commands find this node with the same --data-dir, or with "
-            f"DFS_DATA_DIR={shell_word(str(_folder(data_dir)))}"
+            "to use this node, give other commands the same --data-dir, or set "
+            f"DFS_DATA_DIR={shell_word(str(_resolve_data_dir(data_dir)))}"
         )

@@ -1,14 +1,15 @@
-"""`--queue` and `dfs-core queue`: commands that could not store anything now are run again later.
+"""`--queue` and `dfs-core queue`: save uploads that cannot run now, and retry them in the background.
 
-A queued command is kept as it was typed, with its folder and its DFS_ variables. One process in the background runs all
-that wait, again and again, and ends when none does any more. What is stored is what is on disk then. A command
+A queued command (a job) is saved as it was typed, with its working directory and its DFS_ variables. One background
+process retries all waiting jobs and exits when none is left. A job uploads the files as they are on disk when it runs.
+Its state is one of:
 
-- is stored when it has ended without an error, and the disks with its files were there, the same as when it was
-  queued: a memory card that was taken out may look like an empty folder;
-- waits as long as one of them is missing, after an error that may pass by itself (`WAITS`), and after an interruption;
-  if the cluster was reached but cannot store it (`REFUSED`), it waits longer each time, since each attempt may send all
-  files again;
-- has failed after any other error, such as another cluster than the one that it was queued for.
+- "stored": the command exited without an error, and the disks with its files were mounted and were the same as when it
+  was queued. The check is needed because the mount point of a removed memory card can look like an empty directory.
+- "waits": one of these disks is missing, the error may be temporary (`RETRYABLE_CODES`), or the command was
+  interrupted. If the cluster was reached but could not store the files (`REFUSED`), the delay grows with each attempt,
+  because each attempt may send all files again.
+- "failed": any other error, for example that the machine now uses a different cluster than the job was queued for.
 """
 
 from __future__ import annotations
@@ -37,14 +38,14 @@ from dfs_core.paths import home, meant_node, operator_dir
 from dfs_core.util.format import format_wall, shell_line
 
 PAUSE_S_MIN, PAUSE_S_MAX = 5.0, 60.0
-REFUSED = 6  # exit code: too few nodes took a copy
-REFUSED_S_MAX = 3600.0  # between two attempts of such a command
-SHOWN_MS = 86_400_000  # for which stored files are listed
+REFUSED = 6  # exit code: the upload did not reach its write quorum
+REFUSED_S_MAX = 3600.0  # maximum delay between attempts after that exit code
+SHOWN_MS = 86_400_000  # how long a completed job stays in the list
 _FLAG = "--queue"
 
 
 class Source(msgspec.Struct):
-    """A file or folder that a command stores. `disks`: as `disks_of` returned when it was queued."""
+    """A file or directory that a queued command uploads. `disks` is the result of `disks_of` when it was queued."""
 
     path: str
     key: str
@@ -52,9 +53,10 @@ class Source(msgspec.Struct):
 
 
 class Job(msgspec.Struct):
-    """A queued command. `state`: waits, stored or failed. `text`: what it said last, or what it waits for.
+    """A queued command, as it is saved on disk.
 
-    `refused`: how many times in a row the cluster could not store it.
+    `state` is "waits", "stored" or "failed". `text` is the command's last message, or the reason why it is waiting.
+    `refused` is the number of consecutive attempts that failed because too few nodes accepted a copy.
     """
 
     id: str
@@ -65,37 +67,39 @@ class Job(msgspec.Struct):
     at_ms: int = 0
     text: str = ""
     environment: dict[str, str] = {}
-    sources: list[Source] = []  # empty if an older release has queued it
+    sources: list[Source] = []  # empty if an older release queued the job
     refused: int = 0
 
     @property
     def command(self) -> str:
-        """As it was typed, safe to print."""
+        """The command line as it was typed, escaped for printing."""
         return printable(shell_line(self.words))
 
     @property
     def next_ms(self) -> int:
-        """When to run it again although the cluster could not store it. 0: it need not wait for that."""
+        """The earliest time to retry a job that the cluster refused (exponential backoff), or 0 if it was not
+        refused.
+        """
         pause_s = min(PAUSE_S_MIN * 2.0 ** min(self.refused, 30), REFUSED_S_MAX)
         return self.at_ms + int(pause_s * 1000) if self.refused else 0
 
     @property
     def trouble(self) -> str:
-        """Why waiting does not help, and how to forget the command; empty if it may."""
+        """The error of a failed or refused job, with a hint on how to remove it. Empty for all other jobs."""
         if self.state == "stored" or (self.state == "waits" and not self.refused):
             return ""
-        again = f"; tried again at {format_wall(self.next_ms)}" if self.refused else ""
-        return f"{self.text}{again}; 'dfs-core queue remove {self.id}' forgets it"
+        again = f"; next attempt at {format_wall(self.next_ms)}" if self.refused else ""
+        return f"{self.text}{again}; 'dfs-core queue remove {self.id}' removes it from the queue"
 
 
-def _place() -> Path:
+def _queue_dir() -> Path:
     return home() / "client" / "queue"
 
 
 def _jobs() -> list[Job]:
-    """All jobs, the oldest first, without those that were stored long ago."""
+    """Return all jobs, oldest first. Jobs that completed more than a day ago are deleted instead of returned."""
     found = []
-    for path in sorted(_place().glob("*.json")):
+    for path in sorted(_queue_dir().glob("*.json")):
         job = _read(path)
         if job is not None and job.state == "stored" and _now_ms() - job.at_ms > SHOWN_MS:
             with suppress(OSError):  # the disk may be read-only
@@ -106,15 +110,18 @@ def _jobs() -> list[Job]:
 
 
 def _read(path: Path) -> Job | None:
-    """None: it was removed meanwhile. Names that are not UTF-8 have lone surrogates, which msgspec refuses in JSON."""
+    """Load a job from its file. Returns None if the file has been removed or is invalid.
+
+    Uses `json` because file names that are not UTF-8 contain lone surrogates, which msgspec's JSON decoder rejects.
+    """
     try:
         return msgspec.convert(json.loads(path.read_bytes()), type=Job)
     except (FileNotFoundError, ValueError):
         return None
 
 
-def _keep(job: Job) -> None:
-    path = _place() / f"{job.id}.json"
+def _save(job: Job) -> None:
+    path = _queue_dir() / f"{job.id}.json"
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     temporary = path.with_suffix(".new")
     temporary.touch(mode=0o600)
@@ -129,35 +136,36 @@ def _now_ms() -> int:
 
 
 def enqueue(words: Sequence[str], given: Mapping[str, Any]) -> int:
-    """Run this command again later. `given`: its parsed arguments. Returns the exit code."""
+    """Queue the command line `words` to be retried later, and return the exit code. `given` is its parsed arguments."""
     kept = list(words)
     kept.remove(_FLAG)
     environment = {name: value for name, value in os.environ.items() if name.startswith("DFS_")}
     if cluster := _cluster_of(given["where"]):
         environment[QUEUED_FOR] = cluster
     job = Job(f"{time.time_ns():x}", kept, str(Path.cwd()), _now_ms(), environment=environment, sources=_sources(given))
-    same = next((each for each in _jobs() if each.state == "waits" and _what(each) == _what(job)), None)
+    same = next((each for each in _jobs() if each.state == "waits" and _identity(each) == _identity(job)), None)
     if same:
-        # It may just have read the files as they were. Who repeats a refused command may have added a node.
+        # A running attempt may have read the files before they changed, so the new `queued_ms` forces another run. The
+        # backoff is reset because the user may have added a node.
         job = msgspec.structs.replace(same, queued_ms=job.queued_ms, refused=0)
-    _keep(job)
+    _save(job)
     for each in _jobs():
-        if each.state == "failed" and _what(each) == _what(job):  # its cause was corrected
-            (_place() / f"{each.id}.json").unlink(missing_ok=True)
-    say(f"{'queued already' if same else 'queued'}, not stored yet; 'dfs-core queue' shows when it is")
+        if each.state == "failed" and _identity(each) == _identity(job):  # the user has presumably fixed the cause
+            (_queue_dir() / f"{each.id}.json").unlink(missing_ok=True)
+    say(f"{'queued already' if same else 'queued'}, not stored yet; 'dfs-core queue' shows the status")
     for other in hopeless():
-        say(f"'{other.command}' is not stored completely either: {printable(other.trouble)}")
+        say(f"'{other.command}' has not stored all its files either: {printable(other.trouble)}")
     resume()
     return QUEUED
 
 
-def _what(job: Job) -> tuple[object, ...]:
+def _identity(job: Job) -> tuple[object, ...]:
     return job.words, job.folder, job.environment, job.sources
 
 
 def _cluster_of(where: Where) -> str:
-    """The id of the cluster that a command is for; empty if there is none yet."""
-    from dfs_core.store.data_dir import marker_of  # listing the queue needs none of these
+    """Return the id of the cluster that `where` selects, or "" if it cannot be read from a local directory."""
+    from dfs_core.store.data_dir import marker_of  # listing the queue does not need this import
 
     if where.control:
         return ""
@@ -168,7 +176,10 @@ def _cluster_of(where: Where) -> str:
 
 
 def _sources(given: Mapping[str, Any]) -> list[Source]:
-    """What a command stores. A file that it cannot store is left out: it will say so itself."""
+    """Return the files and directories that a `store` or `sync` command uploads. `given` is its parsed arguments.
+
+    Paths that cannot be stored are skipped here; the command reports them when it runs.
+    """
     from dfs_core.client.tree import root_of
     from dfs_core.disk.mounts import disks_of
 
@@ -183,23 +194,23 @@ def _sources(given: Mapping[str, Any]) -> list[Source]:
                     path, key=given["key"], prefix=given["prefix"], recursive=given["recursive"], keep_links=keeps
                 )
                 found.append((path, root.key))
-    places = [(Path.cwd() / path, key) for path, key in found]
-    return [Source(str(path), key, disks_of(path)) for path, key in places if _is_there(path)]
+    absolute = [(Path.cwd() / path, key) for path, key in found]
+    return [Source(str(path), key, disks_of(path)) for path, key in absolute if _exists(path)]
 
 
-def _is_there(path: Path | str) -> bool:
-    """Some disks are only mounted when somebody looks into their folder."""
+def _exists(path: Path | str) -> bool:
+    """Return whether `path` exists. Opens it first, since some disks are only mounted on access (automount)."""
     with suppress(OSError):
         os.scandir(path).close()
     return os.path.lexists(path)
 
 
 def resume() -> None:
-    """Start the process that sends, if something waits and none runs."""
+    """Start the background process that sends the queue, if a job is waiting and no such process is running."""
     if not any(job.state == "waits" for job in _jobs()):
         return
-    with _sending() as free:
-        if not free:
+    with _sender_lock() as acquired:
+        if not acquired:
             return
     subprocess.Popen(
         [sys.executable, "-m", "dfs_core", "queue", "send"],
@@ -211,10 +222,13 @@ def resume() -> None:
 
 
 @contextmanager
-def _sending() -> Iterator[bool]:
-    """Yields whether no other process sends. None does until the end of the block."""
-    _place().mkdir(mode=0o700, parents=True, exist_ok=True)
-    with (_place() / "lock").open("w") as lock:
+def _sender_lock() -> Iterator[bool]:
+    """Try to take the lock that lets one process send the queue, and yield whether it was acquired.
+
+    The lock is held until the end of the block.
+    """
+    _queue_dir().mkdir(mode=0o700, parents=True, exist_ok=True)
+    with (_queue_dir() / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -227,14 +241,14 @@ def _sending() -> Iterator[bool]:
 @json_option
 @click.pass_context
 def queue(context: click.Context, as_json: bool) -> int:
-    """List what 'store --queue' and 'sync --queue' could not store yet, and what was stored since yesterday.
+    """List the commands queued by 'store --queue' and 'sync --queue', including those completed in the last day.
 
-    Queued commands are run again by themselves until they are stored, also after this machine was restarted, if its
-    node runs as a service of the same user. They store the files as they are then.
+    Queued commands are retried automatically until they succeed. This continues after a reboot if the machine's node
+    runs as a service of the same user. Each attempt uploads the files as they are at that time.
 
-    A command waits for the cluster, and for the disks that its files were on. If too few nodes can take the files, it
-    is tried less and less often, at least once an hour; repeat it to try at once. After an error that will not pass by
-    itself, it has failed: correct the cause and repeat it. 'dfs-core queue remove' forgets it.
+    A command waits until the cluster is reachable and the disks with its files are mounted. If too few nodes can accept
+    the files, it is retried at growing intervals of up to an hour; repeat the command to retry immediately. After a
+    permanent error, it is marked as failed: fix the cause and repeat it, or delete it with 'dfs-core queue remove'.
     """
     if context.invoked_subcommand is not None:
         return OK
@@ -255,7 +269,7 @@ def queue(context: click.Context, as_json: bool) -> int:
 
 
 def hopeless() -> list[Job]:
-    """The commands that are not stored by waiting."""
+    """Return the jobs that need the user's attention: those that have failed or that the cluster has refused."""
     return [job for job in _jobs() if job.trouble]
 
 
@@ -265,14 +279,17 @@ def _state(job: Job) -> str:
 
 @queue.command()
 def send() -> int:
-    """Send what is queued now, and wait until everything is stored. Without this, it happens in the background."""
-    with _sending() as free:
-        if not free:
-            say("another process sends already")
+    """Run the queued commands now, and wait until all have finished.
+
+    Normally, this happens automatically in the background.
+    """
+    with _sender_lock() as acquired:
+        if not acquired:
+            say("another process is already sending the queue")
             return OK
         for job in _jobs():
-            if job.refused and sys.stderr.isatty():  # who sends by hand may have added a node
-                _keep(msgspec.structs.replace(job, refused=0))
+            if job.refused and sys.stderr.isatty():  # a user who runs this by hand may have added a node
+                _save(msgspec.structs.replace(job, refused=0))
         pause_s = 0.0
         while waiting := [job for job in _jobs() if job.state == "waits"]:
             time.sleep(pause_s)
@@ -280,62 +297,62 @@ def send() -> int:
             for job in waiting:
                 if _run(job.id):
                     pause_s = 0.0
-    resume()  # for what was queued just before the lock was free
+    resume()  # in case a job was queued just before the lock was released
     return OK
 
 
 def _run(id_: str) -> bool:
-    """Run a queued command, if it need not wait. Returns whether it waits no more."""
-    path = _place() / f"{id_}.json"
+    """Run the job `id_` unless it must wait, and save its new state. Return True if it has finished or was removed."""
+    path = _queue_dir() / f"{id_}.json"
     job = _read(path)
-    if job is None:  # removed while others were sent
+    if job is None:  # removed while other jobs were running
         return True
-    if job.at_ms <= _now_ms() < job.next_ms:  # unless the clock was set back
+    if job.at_ms <= _now_ms() < job.next_ms:  # back off, unless the clock was set back
         return False
-    missing = _missing(job) or _older(job)
-    code, said = (1, missing) if missing else _ended(job)
+    missing = _missing_disk(job) or _blocking_job(job)
+    code, message = (1, missing) if missing else _execute(job)
     if not missing:
-        missing = _missing(job)  # it may have been taken out meanwhile, so that only a part was stored
+        missing = _missing_disk(job)  # a disk that was removed during the run means that only some files were stored
     now = _read(path)
     if now is None:
         return True
-    stopped = code < 0 or code == INTERRUPTED  # by the system or by hand
+    stopped = code < 0 or code == INTERRUPTED  # by a signal or by Ctrl-C
     if missing or stopped or code in WAITS or now.queued_ms != job.queued_ms:
         state = "waits"
     else:
         state = "failed" if code else "stored"
     if state != "waits":
         say(f"{state}: {shell_line(job.words)}")
-    if not missing or missing != now.text:  # otherwise, a disk would be written to each minute
+    if not missing or missing != now.text:  # avoid writing to disk every minute while nothing changes
         refused = now.refused + 1 if code == REFUSED and not missing else 0
-        _keep(msgspec.structs.replace(now, state=state, at_ms=_now_ms(), text=missing or said, refused=refused))
+        _save(msgspec.structs.replace(now, state=state, at_ms=_now_ms(), text=missing or message, refused=refused))
     return state != "waits"
 
 
-def _missing(job: Job) -> str:
-    """Which disk must be there before the command can be run; empty: none is missing.
+def _missing_disk(job: Job) -> str:
+    """Return a message that names a missing disk or working directory of the job, or "" if none is missing.
 
-    A deleted file is no reason to wait: the command stores the others, and says which one it has not found.
+    A deleted file is no reason to wait: the command stores the other files and reports the missing one.
     """
     from dfs_core.disk.mounts import disks_of
 
-    if not _is_there(job.folder):
-        return f"{job.folder} is not there"
+    if not _exists(job.folder):
+        return f"the working directory {job.folder} is missing"
     for source in job.sources:
         for path in (source.path, *source.disks):
-            _is_there(path)
+            _exists(path)
         now = disks_of(Path(source.path))
         for mount, disk in source.disks.items():
             if mount not in now or (disk and now[mount] and disk != now[mount]):
-                return f"{source.path}: the disk is not there that was at {mount} when this was queued"
+                return f"{source.path}: waiting for the disk that was mounted at {mount} when this was queued"
     return ""
 
 
-def _older(job: Job) -> str:
-    """Why the command must wait for one that was queued before; empty: it need not.
+def _blocking_job(job: Job) -> str:
+    """Return a message if the job must wait for an earlier job that writes the same key, otherwise "".
 
-    Otherwise the older file would replace the newer one. Folders do not wait for a disk that is missing: two memory
-    cards have a folder `DCIM` with different photos.
+    Without this order, the older file would replace the newer one. A directory upload does not wait for an earlier job
+    whose disk is missing, because two memory cards can both have a `DCIM` directory, with different photos.
     """
     for other in _jobs():
         if other.id == job.id:
@@ -343,24 +360,24 @@ def _older(job: Job) -> str:
         same = [
             mine.path
             for mine in job.sources
-            for its in other.sources
-            if mine.key == its.key and mine.path != its.path and other.state == "waits"
+            for theirs in other.sources
+            if mine.key == theirs.key and mine.path != theirs.path and other.state == "waits"
         ]
-        if same and not (_only_adds(job, other) and all(map(os.path.isdir, same)) and _missing(other)):
-            return f"{other.id} comes first, since it stores another file under the same key"
+        if same and not (_only_adds(job, other) and all(map(os.path.isdir, same)) and _missing_disk(other)):
+            return f"waiting for the earlier command {other.id}, which stores a different file under the same key"
     return ""
 
 
 def _only_adds(*jobs: Job) -> bool:
-    """Whether the commands certainly remove nothing: `sync` may remove what another folder has stored."""
+    """Return whether none of the jobs can remove keys. A `sync` job may remove keys that another job has stored."""
     return not any("sync" in job.words for job in jobs)
 
 
-def _ended(job: Job) -> tuple[int, str]:
-    """Run a queued command. Returns its exit code and its last line."""
+def _execute(job: Job) -> tuple[int, str]:
+    """Run the job's command in a subprocess. Return its exit code and the last line of its standard error."""
     others = {name: value for name, value in os.environ.items() if not name.startswith("DFS_")}
     try:
-        ended = subprocess.run(
+        process = subprocess.run(
             [sys.executable, "-m", "dfs_core", *job.words],
             cwd=job.folder,
             env={**others, **job.environment, "DFS_HOME": str(home())},
@@ -371,17 +388,17 @@ def _ended(job: Job) -> tuple[int, str]:
         )
     except OSError as error:
         return 1, f"{job.folder}: {error.strerror}"
-    said = ended.stderr.decode(errors="replace").strip().splitlines()
-    return ended.returncode, said[-1].removeprefix("dfs-core: ") if said else ""
+    lines = process.stderr.decode(errors="replace").strip().splitlines()
+    return process.returncode, lines[-1].removeprefix("dfs-core: ") if lines else ""
 
 
 @queue.command()
 @click.argument("job", metavar="ID")
 def remove(job: str) -> int:
-    """Forget a queued command."""
+    """Remove a command from the queue."""
     found = [each for each in _jobs() if each.id == job]
     if not found:
-        raise NotFound(f"nothing is queued as {job!r}; 'dfs-core queue' lists it")
-    (_place() / f"{found[0].id}.json").unlink(missing_ok=True)
-    out(f"{job} is not sent any more")
+        raise NotFound(f"no queued command has the id {job!r}; 'dfs-core queue' lists the ids")
+    (_queue_dir() / f"{found[0].id}.json").unlink(missing_ok=True)
+    out(f"removed {job} from the queue")
     return OK

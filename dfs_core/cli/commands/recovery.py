@@ -1,4 +1,4 @@
-"""`dfs-core recovery` and `rotate`: the recovery sheet, restoring a lost cluster, and new secrets."""
+"""`dfs-core recovery` and `rotate`: manage the recovery sheet, restore a lost cluster, and rotate its secret."""
 
 from __future__ import annotations
 
@@ -44,51 +44,52 @@ if TYPE_CHECKING:
 
 @click.command("force-quorum")
 @data_dir_option
-@click.option("--destroyed", metavar="NODE", multiple=True, help="A voter that is lost for good; name all of them.")
-@click.option("--last-voter", is_flag=True, help="Confirm that no other voter is left, if this one's log was damaged.")
+@click.option("--destroyed", metavar="NODE", multiple=True, help="A permanently lost voter; repeat for each one.")
+@click.option("--last-voter", is_flag=True, help="Confirm that no other voter is left (if this node's log is damaged).")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @json_option
 def force_majority(
     data_dir: Path | None, destroyed: tuple[str, ...], last_voter: bool, yes: bool, as_json: bool
 ) -> int:
-    """Continue after the majority of the voters was lost for good. Run this on a full node that is stopped.
+    """Continue after a majority of the voters is permanently lost.
 
-    This node continues alone. Everything in its log is kept; what only the lost nodes knew is gone. All other full
-    nodes are removed, and refused if one of them starts again. Nothing is deleted until 'dfs-core recovery lift'.
-    If a majority still runs or may return, start those nodes instead.
+    Run this on a stopped full node, which then continues as the only voter. Everything in its log is kept; changes that
+    only the lost nodes had are gone. All other full nodes are removed, and are rejected if they start again. Garbage
+    collection and expiry are paused until 'dfs-core recovery lift'. If a majority is still running or may return, start
+    those nodes instead.
     """
     from dfs_core.server.recovery.force_quorum import force_majority as force
 
     def agree(plan: Plan) -> bool:
-        return confirm_with_yes(_described_plan(plan), yes=yes)
+        return confirm_with_yes(_describe_plan(plan), yes=yes)
 
     forced = force((data_dir or node_data_dir()).absolute(), destroyed, agree=agree, last_voter=last_voter)
     if as_json:
         plan = forced.plan
         out(json.dumps({"generation": plan.generation if plan else None, "ended_earlier": plan is None}))
     elif forced.plan is None:
-        out("an earlier, interrupted call was finished")
+        out("completed an earlier 'force-quorum' that was interrupted")
     else:
         out(f"this node has begun generation {forced.plan.generation} of the log")
     say(how_to_start(data_dir))
-    say("then invite full nodes, check for missing files, and last run 'dfs-core recovery lift'")
+    say("then invite new full nodes, check for missing files, and finally run 'dfs-core recovery lift'")
     return 0
 
 
 @click.command()
 @with_node
 async def lift(client: Client) -> None:
-    """Allow deletions again after a forced recovery or a restore.
+    """Resume garbage collection and expiry. Both are paused by 'recovery force-quorum' and 'recovery restore'.
 
-    First check that all files are there ('dfs-core ls', 'status'): chunks without references may belong to files
-    that only the lost nodes knew, and are deleted after this.
+    First check that all files are present ('dfs-core ls', 'status'). Unreferenced chunks may belong to files that only
+    the lost nodes knew about, and they are deleted after this command.
     """
     await decision_of(client, client.lift_hold())
-    out("collecting and expiry are allowed again")
+    out("garbage collection and expiry are enabled again")
 
 
-def _described_plan(plan: Plan) -> list[str]:
-    """The effects, for confirmation."""
+def _describe_plan(plan: Plan) -> list[str]:
+    """Return lines that describe the effects of forcing a quorum, for the confirmation prompt."""
     lines = [
         f"node {short_id(plan.node)} continues alone with everything up to log index {plan.index:,}, as generation "
         f"{plan.generation}; later changes by other nodes are lost",
@@ -101,19 +102,21 @@ def _described_plan(plan: Plan) -> list[str]:
         lines.append(f"files that only this witness knows are lost; it stays a member until you remove it: {names}")
     if plan.followers:
         names = ", ".join(short_id(node) for node in plan.followers)
-        lines.append(f"these full nodes are removed too, and can join again with empty folders: {names}")
+        lines.append(f"these full nodes are removed too, and can rejoin with empty data directories: {names}")
     return [plan.named(line) for line in lines]
 
 
 DRILL_FILES = 20
 
 
-_ASK = "Is the sheet printed or written down, and in a safe place away from these machines? Type 'yes' if it is: "
+_SHEET_PROMPT = (
+    "Is the sheet printed or written down, and in a safe place away from these machines? Type 'yes' if it is: "
+)
 
 
 @click.group()
 def recovery() -> None:
-    """Restore a cluster that has lost its full nodes, and manage the recovery sheet that this needs."""
+    """Restore a cluster that has lost its full nodes, and manage the recovery sheet that a restore requires."""
 
 
 recovery.add_command(force_majority)
@@ -127,17 +130,17 @@ recovery.add_command(files)
 @click.option("--confirm", "confirmed", is_flag=True, help="Confirm that the sheet is in a safe place.")
 @local_options
 def show(confirmed: bool, where: Where) -> int:
-    """Print the recovery sheet of the cluster. Whoever has it can read every stored file.
+    """Print the cluster's recovery sheet. Anyone who has it can read every stored file.
 
-    On a terminal, a QR code follows, and the question whether the sheet is in a safe place; until that is confirmed,
-    'dfs-core status' reminds you. Run this on a full node.
+    On a terminal, this also prints a QR code and asks whether the sheet is in a safe place. Until you confirm that,
+    'dfs-core status' shows a reminder. Run this on a full node.
     """
     sheet = _sheet_of(where)
     out(sheet.text())
     terminal = sys.stdout.isatty()
     if terminal:
-        _show_picture(sheet.picture_text())
-    if confirmed or (terminal and sys.stdin.isatty() and read_answer(_ASK) in ("yes", "y")):
+        _show_qr_code(sheet.picture_text())
+    if confirmed or (terminal and sys.stdin.isatty() and read_answer(_SHEET_PROMPT) in ("yes", "y")):
         _confirm(where)
     return 0
 
@@ -145,7 +148,7 @@ def show(confirmed: bool, where: Where) -> int:
 @recovery.command()
 @local_options
 def confirm(where: Where) -> int:
-    """Confirm that the recovery sheet is in a safe place. 'dfs-core status' then stops reminding, on every node."""
+    """Confirm that the recovery sheet is in a safe place. This ends the reminder in 'dfs-core status' on all nodes."""
     _confirm(where)
     return 0
 
@@ -154,9 +157,10 @@ def confirm(where: Where) -> int:
 @click.argument("file", type=PATH)
 @local_options
 def export(file: Path, where: Where) -> int:
-    """Write the recovery sheet to FILE. Only its owner can read it, and an existing FILE is never overwritten.
+    """Write the recovery sheet to FILE. Only the file's owner can read it.
 
-    FILE.svg and FILE.png become the QR code, any other name the text. Keep it away from these machines.
+    If FILE ends in .svg or .png, it gets the QR code, and otherwise the text. An existing FILE is never overwritten.
+    Keep the file away from the cluster's machines.
     """
 
     sheet = _sheet_of(where)
@@ -173,14 +177,14 @@ def export(file: Path, where: Where) -> int:
 @click.argument("words", metavar="[SHEET]...", nargs=-1)
 @node_options
 def check(words: tuple[str, ...], where: Where) -> int:
-    """Check which secret epochs a recovery sheet opens.
+    """Check that a recovery sheet is up to date. Lists the secret epochs that it can decrypt.
 
-    SHEET is a file or the code itself; without it or with '-', it is read from standard input (end with Ctrl-D).
-    The sheet's secrets do not leave this command: the node is only asked for their hashes.
+    SHEET is a file or the recovery code itself. If it is omitted or '-', it is read from standard input (end with
+    Ctrl-D). The sheet's secrets are not sent anywhere: they are compared with hashes from the node.
     """
     sheet = read_sheet(words)
 
-    async def ask(client: Client) -> int:
+    async def run(client: Client) -> int:
         await _check_cluster(sheet, client)
         listed = await client.secret_epochs()
         if listed.stale:
@@ -189,26 +193,26 @@ def check(words: tuple[str, ...], where: Where) -> int:
         good = [epoch.number for epoch in listed.epochs if hashes.get(epoch.number) == epoch.hash]
         newest = listed.epochs[-1].number if listed.epochs else 0
         if newest not in good:
-            known = f"it opens {_epochs(good)}" if good else "it opens none of them"
+            known = f"it only covers {_epochs(good)}" if good else "it covers none of the cluster's epochs"
             raise InvalidInput(
                 f"this sheet is out of date: the current secret epoch is {newest}, and {known}. Print a new one "
                 "('dfs-core recovery show') and destroy this one"
             )
-        out(f"this sheet opens cluster {sheet.cluster}: {_epochs(good)}, including the current one")
+        out(f"this sheet is valid for cluster {sheet.cluster}: it covers {_epochs(good)}, including the current one")
         return 0
 
-    return with_client(where, ask)
+    return with_client(where, run)
 
 
 @click.command()
 @json_option
 @with_local_node
 async def rotate(client: Client, as_json: bool) -> None:
-    """Start a new secret epoch: files stored from then on cannot be read with the older secrets.
+    """Rotate the cluster secret. Files stored from now on cannot be read with the older secrets.
 
-    Do this after removing a full node, or if somebody else may have a disk or a recovery sheet. Older files stay
-    readable. Existing recovery sheets do not open new files: print a new one. A vault that is away accepts an older
-    sheet until it is back and has heard of the rotation.
+    This starts a new secret epoch. Do it after removing a full node, or if someone else may have a disk or a recovery
+    sheet. Older files stay readable. Existing recovery sheets cannot decrypt new files, so print a new one. An offline
+    vault still accepts an older sheet until it reconnects and learns of the rotation.
     """
     rotated = await decision_of(client, client.rotate_secret())
     if as_json:
@@ -217,8 +221,8 @@ async def rotate(client: Client, as_json: bool) -> None:
     out(f"secret epoch {rotated.epoch} has begun; nodes with its secret: {len(rotated.holding)}")
     named = await names_of(client) if rotated.waiting else short_id
     for node in rotated.waiting:
-        say(f"{named(node)} gets the secret when it is back")
-    say("existing recovery sheets do not open new files: print a new one with 'dfs-core recovery show'")
+        say(f"{named(node)} will get the secret when it is back online")
+    say("existing recovery sheets cannot decrypt new files: print a new one with 'dfs-core recovery show'")
 
 
 @recovery.command()
@@ -226,10 +230,11 @@ async def rotate(client: Client, as_json: bool) -> None:
 @json_option
 @with_node
 async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
-    """Store an encrypted snapshot of the catalog now. The cluster also does this some minutes after a change.
+    """Store an encrypted snapshot of the catalog now.
 
-    Every node keeps pointers to the newest snapshots. 'recovery restore' needs them when all full nodes are lost: files
-    stored after the newest snapshot cannot be restored from vaults alone.
+    The cluster also does this automatically, a few minutes after a change. Every node keeps pointers to the newest
+    snapshots, which 'recovery restore' needs when all full nodes are lost. Files stored after the newest snapshot
+    cannot be restored from vaults alone.
     """
     found = await client.snapshots() if listing else await client.take_snapshot()
     if found.stale:
@@ -248,15 +253,13 @@ async def snapshot(client: Client, listing: bool, as_json: bool) -> None:
 @recovery.command()
 @click.argument("words", metavar="[SHEET]...", nargs=-1)
 @data_dir_option
-@click.option("--from", "addresses", metavar="HOST:PORT", multiple=True, help="A remaining node; name all of them.")
-@click.option(
-    "--yes", is_flag=True, help=("Do not ask for confirmation: full nodes that do not answer are lost for good.")
-)
+@click.option("--from", "addresses", metavar="HOST:PORT", multiple=True, help="A surviving node; repeat for each one.")
+@click.option("--yes", is_flag=True, help=("Do not ask for confirmation: remove unresponsive full nodes permanently."))
 @at_option
 @click.option(
     "--ignore-full-nodes",
     is_flag=True,
-    help="Restore although full nodes answer, and remove them: others control them now.",
+    help="Restore even if full nodes respond, and remove them. Use this if they are compromised.",
 )
 @listen_option
 @zone_option
@@ -276,32 +279,33 @@ def restore(
 ) -> int:
     """Restore a lost cluster on this machine.
 
-    This makes a full node from the recovery sheet and the remaining nodes. SHEET is a file or the code itself;
-    without it or with '-', it is read from standard input. If a full node is left, this machine only gets an
-    invitation to join it. If only vaults are left, the newest catalog snapshot is restored from them, with every
-    file stored before it, and the cluster continues with this node. Full nodes that do not answer are removed
-    permanently. If many files were removed before the newest snapshot, and nothing else was done, the one before is
-    restored; --at chooses another one.
+    This creates a full node from the recovery sheet and the surviving nodes. SHEET is a file or the recovery code
+    itself. If it is omitted or '-', it is read from standard input.
 
-    If the secrets of the folder's node are lost or damaged, only these are restored.
+    If a full node has survived, this only prints an invitation to join it. If only vaults have survived, the newest
+    catalog snapshot is restored from them, with every file stored before it, and the cluster continues with the new
+    node. Full nodes that do not respond are removed permanently. If the only change in the newest snapshot is that many
+    files were removed, the snapshot before it is restored. Use --at to choose a different one.
+
+    If the data directory already contains a node whose secrets are lost or damaged, only the secrets are restored.
     """
     from dfs_core.server.recovery.restore import is_node_folder, restore_secrets
-    from dfs_core.server.recovery.restore import restore as begin_again
+    from dfs_core.server.recovery.restore import restore as restore_cluster
 
-    folder = (data_dir or node_data_dir()).absolute()
+    directory = (data_dir or node_data_dir()).absolute()
     sheet = read_sheet(words)
-    if is_node_folder(folder):
-        back = restore_secrets(sheet, folder)
-        there = f"nothing was restored: {folder} contains a node with its secrets"
-        out(f"{'the secrets are restored' if back else there}; {how_to_start(data_dir)}")
+    if is_node_folder(directory):
+        restored = restore_secrets(sheet, directory)
+        unchanged = f"nothing was restored: {directory} already contains a node with intact secrets"
+        out(f"{'the secrets are restored' if restored else unchanged}; {how_to_start(data_dir)}")
         return 0
 
     def agree(found: Snapshot) -> bool:
-        return confirm_with_yes(_described(found), yes=yes)
+        return confirm_with_yes(_describe_snapshot(found), yes=yes)
 
-    made = begin_again(
+    result = restore_cluster(
         sheet,
-        folder,
+        directory,
         addresses,
         agree=agree,
         listen=listen,
@@ -309,29 +313,29 @@ def restore(
         capacity=capacity,
         at_ms=int(at.timestamp() * 1000) + 999 if at else None,
         ignores_full_nodes=ignore_full_nodes,
-        progress=Slowly("earlier state", "looked at"),
+        progress=Slowly("earlier snapshot", "examined"),
     )
-    return _say_restored(made, data_dir, as_json)
+    return _report_restore(result, data_dir, as_json)
 
 
-def _say_restored(made: Restored | ClusterLives, data_dir: Path | None, as_json: bool) -> int:
+def _report_restore(result: Restored | ClusterLives, data_dir: Path | None, as_json: bool) -> int:
     from dfs_core.server.recovery.restore import ClusterLives
 
-    if isinstance(made, ClusterLives):
-        say(f"the full node {short_id(made.node)} is running, so nothing has to be restored; this machine can join it:")
-        out(f"dfs-core join {made.line}" if not as_json else json.dumps({"join": made.line, "node": made.node}))
+    if isinstance(result, ClusterLives):
+        say(f"the full node {short_id(result.node)} is running, so no restore is needed; this machine can join it:")
+        out(f"dfs-core join {result.line}" if not as_json else json.dumps({"join": result.line, "node": result.node}))
         say("if the voters have no majority any more, first run 'dfs-core recovery force-quorum' there")
-        say("if somebody else controls it, restore without it: add --ignore-full-nodes")
+        say("if that node is compromised, restore without it: add --ignore-full-nodes")
         return 0
     if as_json:
-        lost = [{"key": each.key, "version": each.number} for each in made.snapshot.lost_files]
-        where = {"node_id": made.node_id, "cluster_id": made.cluster_id, "data_dir": made.data_dir}
-        out(json.dumps({**where, "keys": made.snapshot.keys, "taken_ms": made.snapshot.taken_ms, "lost": lost}))
+        lost = [{"key": each.key, "version": each.number} for each in result.snapshot.lost_files]
+        where = {"node_id": result.node_id, "cluster_id": result.cluster_id, "data_dir": result.data_dir}
+        out(json.dumps({**where, "keys": result.snapshot.keys, "taken_ms": result.snapshot.taken_ms, "lost": lost}))
     else:
-        out(f"cluster {made.cluster_id} continues with node {short_id(made.node_id)} in {made.data_dir}")
-        out(f"it is restored as {_until(made.snapshot)}; later changes are lost")
+        out(f"cluster {result.cluster_id} continues with node {short_id(result.node_id)} in {result.data_dir}")
+        out(f"it is restored as {_snapshot_time_text(result.snapshot)}; later changes are lost")
     say(how_to_start(data_dir))
-    say("the vaults that were named connect by themselves")
+    say("the vaults that you named will connect automatically")
     return 0
 
 
@@ -342,7 +346,7 @@ def _say_restored(made: Restored | ClusterLives, data_dir: Path | None, as_json:
     "addresses",
     metavar="HOST:PORT",
     multiple=True,
-    help=("A vault. Default: the vaults that this machine's node knows."),
+    help=("Address of a vault; repeatable. Default: the vaults that this machine's node knows."),
 )
 @click.option("--all", "everything", is_flag=True, help="Read and compare every file instead of a sample.")
 @click.option(
@@ -360,18 +364,18 @@ def drill(
 ) -> int:
     """Test a restore without changing the cluster.
 
-    This tests whether the vaults and this sheet would restore everything. SHEET is given as for 'restore'. The
-    newest catalog snapshot is fetched from the vaults into a temporary folder and opened, the vaults are asked for
-    every chunk of every file, and some files are read and compared with their stored hashes. The last line says OK
-    or NOT OK; the exit code is 0 or 4.
+    This checks whether the vaults and this recovery sheet could restore everything. SHEET is given as for 'restore'.
+    The command downloads the newest catalog snapshot from the vaults into a temporary directory, checks that the vaults
+    have every chunk of every file, and verifies a sample of files against their stored hashes. The last line of output
+    starts with OK (exit code 0) or NOT OK (exit code 4).
     """
     from random import SystemRandom
 
-    from dfs_core.server.recovery.restore import drill as rehearse
+    from dfs_core.server.recovery.restore import drill as run_drill
 
     sheet = read_sheet(words)
-    known = addresses or _vaults(sheet, where)
-    found = rehearse(
+    known = addresses or _vault_addresses(sheet, where)
+    found = run_drill(
         sheet, known, sample=None if everything else files, chances=SystemRandom(), progress=Slowly("file", "compared")
     )
     snapshot = found.snapshot
@@ -382,14 +386,16 @@ def drill(
         read = {"vaults": list(snapshot.vaults), "read": found.read, "read_bytes": found.read_bytes}
         out(json.dumps({**fields, **read, "lost": lost, "damaged": damaged, "passed_over": list(snapshot.passed_over)}))
         return 0 if found.ok else EXIT_CODES["integrity"]
-    for line in (*_passed_over(snapshot), *_lost_files(snapshot)):
+    for line in (*_unusable_snapshots(snapshot), *_lost_files(snapshot)):
         out(line)
     for key, why in found.failed:
         out(f"cannot be read: {printable(key)}: {why}")
     compared = f"{counted(found.read, 'file')} ({format_size(found.read_bytes)}) read and compared"
     if found.ok:
         vaults = f"{counted(len(snapshot.vaults), 'vault')} and this sheet"
-        out(f"OK: {vaults} restore {counted(snapshot.keys, 'file')}, as {_until(snapshot)}; {compared}")
+        out(
+            f"OK: {vaults} can restore {counted(snapshot.keys, 'file')}, as {_snapshot_time_text(snapshot)}; {compared}"
+        )
         return 0
     bad = len({*(each.key for each in snapshot.lost_files), *(key for key, _ in found.failed)})
     out(f"NOT OK: {bad:,} of {counted(snapshot.keys, 'file')} would not be restored completely; {compared}")
@@ -397,22 +403,23 @@ def drill(
 
 
 async def _check_cluster(sheet: RecoverySheet, client: Client) -> None:
-    """InvalidInput: the sheet is that of another cluster."""
+    """Raise InvalidInput if the sheet belongs to a different cluster than the node."""
     cluster = (await client.status()).cluster
     if str(sheet.cluster) != cluster:
-        raise InvalidInput(f"this sheet belongs to cluster {sheet.cluster}, the node to cluster {cluster}")
+        raise InvalidInput(f"this sheet belongs to cluster {sheet.cluster}, but the node to cluster {cluster}")
 
 
-def _vaults(sheet: RecoverySheet, where: Where) -> list[str]:
-    """The addresses of the vaults that the running node knows. NotFound: there are none. InvalidInput: the sheet is not
-    that of its cluster.
+def _vault_addresses(sheet: RecoverySheet, where: Where) -> list[str]:
+    """Return the addresses of the vaults that the running node knows.
+
+    Raises NotFound if there are none, and InvalidInput if the sheet belongs to a different cluster.
     """
 
-    async def ask(client: Client) -> list[str]:
+    async def run(client: Client) -> list[str]:
         await _check_cluster(sheet, client)
         return [address for peer in await client.peers() if peer.role == "vault" for address in peer.addresses]
 
-    if found := with_client(where, ask):
+    if found := with_client(where, run):
         return found
     raise NotFound(
         "the cluster has no vault, so losing its full nodes would lose everything: add one with 'dfs-core invite "
@@ -420,68 +427,72 @@ def _vaults(sheet: RecoverySheet, where: Where) -> list[str]:
     )
 
 
-def _until(found: Snapshot) -> str:
-    """The time of the restored state, in words."""
+def _snapshot_time_text(found: Snapshot) -> str:
+    """Return a phrase such as "it was on DATE" for the snapshot's time, to follow "restored as" in a message."""
     if found.taken_ms:
-        return f"it was on {_moment(found.taken_ms)}"
+        return f"it was on {_format_utc(found.taken_ms)}"
     if found.newest_ms:
-        return f"it was when the newest file was stored, on {_moment(found.newest_ms)}"
+        return f"it was when the newest file was stored, on {_format_utc(found.newest_ms)}"
     return "it was before any file was stored"
 
 
-def _moment(wall_ms: int) -> str:
+def _format_utc(wall_ms: int) -> str:
     return f"{datetime.datetime.fromtimestamp(wall_ms / 1000, datetime.UTC):%Y-%m-%d at %H:%M:%S} UTC"
 
 
-def _passed_over(found: Snapshot) -> list[str]:
+def _unusable_snapshots(found: Snapshot) -> list[str]:
     return [f"not usable: {why}" for why in found.passed_over]
 
 
 def _lost_files(found: Snapshot) -> list[str]:
-    """Print each version that cannot be restored."""
+    """Return an output line for each file version that cannot be restored."""
     return [
         f"lost: {printable(each.key)}" + ("" if each.current else f", its older version {each.number}")
         for each in found.lost_files
     ]
 
 
-def _described(found: Snapshot) -> list[str]:
-    """What was found, for confirmation."""
-    lines = _passed_over(found)
+def _describe_snapshot(found: Snapshot) -> list[str]:
+    """Return lines that describe the chosen snapshot and what a restore would lose, for the confirmation prompt."""
+    lines = _unusable_snapshots(found)
     stored = "it contains no files"
     if found.newest_ms:
-        stored = f"its newest file was stored on {_moment(found.newest_ms)}, by the clock of the node that stored it"
+        stored = (
+            f"its newest file was stored on {_format_utc(found.newest_ms)}, by the clock of the node that stored it"
+        )
     lines.append(
-        f"the chosen snapshot is number {found.number} of log index {found.taken_at}, with "
+        f"the chosen snapshot is number {found.number}, at log index {found.taken_at}, with "
         f"{counted(found.keys, 'key')}; {stored}. Later changes are lost"
     )
     if found.removed_later:
         lines.append(
-            f"afterwards, {counted(found.removed_later, 'file')} were removed and nothing else was changed, so they"
-            " come back; to restore the newest state instead, add --at 1s"
+            f"the only later change was the removal of {counted(found.removed_later, 'file')}, which this restore"
+            " undoes; to restore the newest snapshot instead, add --at 1s"
         )
     lines += _lost_files(found)
-    lines.append(f"{counted(len(found.vaults), 'node')} answered: {', '.join(short_id(node) for node in found.vaults)}")
+    lines.append(
+        f"{counted(len(found.vaults), 'node')} responded: {', '.join(short_id(node) for node in found.vaults)}"
+    )
     if found.silent:
         names = ", ".join(short_id(node) for node in found.silent)
         lines.append(
-            f"these vaults did not answer, and may have what is lost here: {names}. Start them, or name their new"
+            f"these vaults did not respond, and may have the missing data: {names}. Start them, or name their new"
             " addresses with --from, and run this again"
         )
     names = ", ".join(short_id(node) for node in found.lost)
-    lines.append(f"these full nodes did not answer and are removed from the cluster permanently: {names}")
+    lines.append(f"these full nodes did not respond and are removed from the cluster permanently: {names}")
     return lines
 
 
 def _confirm(where: Where) -> None:
-    async def tell(client: Client) -> None:
+    async def run(client: Client) -> None:
         await decision_of(client, client.confirm_recovery())
 
-    with_client(where, tell)
+    with_client(where, run)
     out("confirmed: the recovery sheet is in a safe place")
 
 
-def _show_picture(code: str) -> None:
+def _show_qr_code(code: str) -> None:
 
     if len(code) > BYTES_MAX:
         say("the sheet has too many secret epochs for a QR code: use the text")
@@ -492,7 +503,10 @@ def _show_picture(code: str) -> None:
 
 
 def _write_new(file: Path, content: bytes) -> None:
-    """Write a new file. InvalidInput: it exists. FileUnusable: it cannot be written."""
+    """Write `content` to a new file that only its owner can read, and fsync it.
+
+    Raises InvalidInput if the file exists, and FileUnusable if it cannot be created.
+    """
     try:
         handle = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError:
@@ -510,53 +524,57 @@ def _epochs(numbers: Sequence[int]) -> str:
 
 
 def _sheet_of(where: Where) -> RecoverySheet:
-    """The sheet, made from the files of a full node, which may be running."""
-    if where.elsewhere:  # its path is one on the other machine
-        raise NotAllowed("the recovery sheet is made from the files of a full node, so run this on that node's machine")
+    """Build the recovery sheet from the data directory of the selected full node.
+
+    Raises NotAllowed if the node is on another machine.
+    """
+    if where.elsewhere:  # the node's data directory is on the other machine
+        raise NotAllowed("the recovery sheet is built from a full node's data directory, so run this on that machine")
     return with_client(where, sheet_of)
 
 
 _PNG_END = b"\0\0\0\0IEND"
 
-_BLACK_ON_WHITE, _AS_BEFORE = "\x1b[30;107m", "\x1b[0m"
+_BLACK_ON_WHITE, _RESET_COLOURS = "\x1b[30;107m", "\x1b[0m"
 
 _HALVES = {(False, False): " ", (True, False): "▀", (False, True): "▄", (True, True): "█"}
 
 
 def lines_of(text: str) -> list[str]:
-    """The code as lines for a terminal, with two rows of modules per line.
+    """Render `text` as a QR code for a terminal, with two rows of the code in each returned line.
 
-    The colours are set explicitly, because scanners need dark modules on a light ground.
+    The colours are set explicitly, because scanners need a dark code on a light background.
     """
     rows = matrix_of(text)
     if len(rows) % 2:
         rows.append([False] * len(rows[0]))
     return [
-        _BLACK_ON_WHITE + "".join(_HALVES[pair] for pair in zip(upper, lower, strict=True)) + _AS_BEFORE
+        _BLACK_ON_WHITE + "".join(_HALVES[pair] for pair in zip(upper, lower, strict=True)) + _RESET_COLOURS
         for upper, lower in zip(rows[::2], rows[1::2], strict=True)
     ]
 
 
 def picture_of(text: str, kind: str) -> bytes:
-    """The code as a picture of `kind` "svg" or "png". The file also contains the text, which can be read without a
-    scanner.
+    """Render `text` as a QR code image. `kind` is "svg" or "png".
+
+    The text is also embedded in the image's metadata, so that it can be read without a scanner.
     """
     import io
 
-    made = io.BytesIO()
+    buffer = io.BytesIO()
     if kind == "svg":
-        code_of(text).save(made, kind=kind, scale=8, border=QUIET_ZONE, desc=text)
-        return made.getvalue()
-    code_of(text).save(made, kind=kind, scale=8, border=QUIET_ZONE)
-    return made.getvalue().replace(_PNG_END, _comment(text) + _PNG_END)
+        code_of(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE, desc=text)
+        return buffer.getvalue()
+    code_of(text).save(buffer, kind=kind, scale=8, border=QUIET_ZONE)
+    return buffer.getvalue().replace(_PNG_END, _png_comment(text) + _PNG_END)
 
 
-def _comment(text: str) -> bytes:
-    """A text chunk of a PNG file: length, kind, keyword and text, checksum."""
+def _png_comment(text: str) -> bytes:
+    """Encode `text` as a PNG tEXt chunk: length, chunk type, the keyword "Comment", the text, and a CRC."""
     body = b"tEXtComment\0" + text.encode("ascii") + b"\n"
     return (len(body) - 4).to_bytes(4, "big") + body + zlib.crc32(body).to_bytes(4, "big")
 
 
 def is_picture(path: Path) -> bool:
-    """Whether a file with this name is a picture."""
+    """Return whether the file's extension is .svg or .png."""
     return path.suffix.lower() in (".svg", ".png")

@@ -1,7 +1,7 @@
-"""`dfs-core recovery files`: files from the vaults and the recovery sheet alone.
+"""`dfs-core recovery files`: recover files with only the vaults and the recovery sheet.
 
-Most people use this once in their life, after a theft or a fire. Therefore each step ends with the next command, ready
-to be copied.
+Most people use this once in their life, after a theft or a fire. Each step therefore ends by printing the next command,
+ready to be copied.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ LOOK_HERE = "<- look here"
 @click.option(
     "--from",
     "places",
-    metavar="PLACE",
+    metavar="VAULT",
     multiple=True,
     required=True,
-    help="A vault: its data folder, its bucket or its HOST:PORT. Repeat it for each vault.",
+    help="Data directory, bucket URL or HOST:PORT of a vault; repeat for each vault.",
 )
 @at_option
-@click.option("--to", "target", metavar="FOLDER", type=PATH, help="Where to write the files.")
+@click.option("--to", "target", metavar="DIR", type=PATH, help="Directory to write the files to.")
 @click.option("--only", "keys", metavar="KEY", type=KEY, multiple=True, help="Only this file or folder; repeatable.")
 @json_option
 def files(
@@ -59,27 +59,28 @@ def files(
     keys: tuple[str, ...],
     as_json: bool,
 ) -> int:
-    """Get files back from a vault with the recovery sheet alone.
+    """Recover files from a vault, using only the recovery sheet.
 
-    This works while the cluster lives, for example after a thief purged files, and after it is lost. It asks no full
-    node and changes nothing at PLACE. SHEET is a file or the code itself; without it or with '-', it is read from
-    standard input.
+    This works while the cluster is running (for example after an attacker has purged files) and after it is lost. It
+    contacts no full node and changes nothing on the vault. SHEET is a file or the recovery code itself. If it is
+    omitted or '-', it is read from standard input.
 
-    Without --at, it lists the states that the vaults have: when each arrived there, its files, and what changed since
-    the one above. With --at, it shows the folders of that state, and with --to, it writes the files.
+    Without --at, it lists the catalog snapshots on the vaults, each with its arrival time, its number of files, and the
+    changes since the previous line. With --at, it shows the folders of that snapshot. With --at and --to, it writes the
+    files.
 
     Existing files are never overwritten. After an interruption, run the same command again.
     """
     sheet = read_sheet(words)
-    again = Again(words, places, keys)
-    return run_async(_run(sheet, places, at, target, keys, again, as_json), fast=True)
+    next_command = NextCommand(words, places, keys)
+    return run_async(_run(sheet, places, at, target, keys, next_command, as_json), fast=True)
 
 
-class Again:
-    """The command with other options, to be copied."""
+class NextCommand:
+    """Builds the `recovery files` command line for the user's next step: the same arguments, plus --at and --to."""
 
     def __init__(self, words: Sequence[str], places: Sequence[str], keys: Sequence[str]) -> None:
-        # Not a code that was typed, which would appear once more on the screen.
+        # Repeat the sheet argument only if it is a file name. A typed recovery code must not be printed.
         self._sheet = words[0] if len(words) == 1 and Path(words[0]).is_file() else "SHEET"
         self._places, self._keys = places, keys
 
@@ -87,12 +88,12 @@ class Again:
         words = ["dfs-core", "recovery", "files", self._sheet]
         words += [word for place in self._places for word in ("--from", place)]
         words += [word for key in self._keys for word in ("--only", key)]
-        return shell_line([*words, "--at", moment_of(at), "--to", to])
+        return shell_line([*words, "--at", arrival_time(at), "--to", to])
 
 
-def moment_of(state: State) -> str:
-    """When a state arrived, in local time, as --at takes it."""
-    return f"{datetime.fromtimestamp(state.since_ms // 1000):%Y-%m-%d %H:%M:%S}"
+def arrival_time(snapshot: State) -> str:
+    """Format the time at which a snapshot reached the vault, in local time and in the format that --at accepts."""
+    return f"{datetime.fromtimestamp(snapshot.since_ms // 1000):%Y-%m-%d %H:%M:%S}"
 
 
 async def _run(
@@ -101,35 +102,40 @@ async def _run(
     at: datetime | None,
     target: Path | None,
     keys: Sequence[str],
-    again: Again,
+    next_command: NextCommand,
     as_json: bool,
 ) -> int:
     from dfs_core.server.recovery.vault_snapshots import Places, VaultSnapshots
 
     with tempfile.TemporaryDirectory(prefix="dfs-past-") as name:
-        folder = Path(name)
-        async with _opened(sheet, names) as places:
+        temp_dir = Path(name)
+        async with _open_vaults(sheet, names) as places:
             chunks = Places(places)
-            past = VaultSnapshots(sheet, chunks, folder)
-            say(f"looking for the states that {'these places have' if len(names) > 1 else f'{names[0]} has'}")
-            await past.find_states(Slowly("state", "looked at"))
-            if past.later:
+            snapshots = VaultSnapshots(sheet, chunks, temp_dir)
+            say(f"searching for snapshots in {'these vaults' if len(names) > 1 else names[0]}")
+            await snapshots.find_states(Slowly("snapshot", "examined"))
+            if snapshots.later:
                 say(
-                    f"{counted(past.later, 'later state')} cannot be opened with this sheet: a newer one was printed"
-                    " after 'dfs-core rotate'"
+                    f"{counted(snapshots.later, 'later snapshot')} cannot be decrypted with this sheet: use the sheet"
+                    " printed after 'dfs-core rotate'"
                 )
             if at is None:
-                return await _list(past, again, as_json=as_json)
-            state, passed_over = await past.newest_until(int(at.timestamp() * 1000) + 999)
-            for why in passed_over:
+                return await _list_snapshots(snapshots, next_command, as_json=as_json)
+            snapshot, unusable = await snapshots.newest_until(int(at.timestamp() * 1000) + 999)
+            for why in unusable:
                 say(f"not usable: {why}")
-            say(f"these are the files as they were when a vault got them, on {moment_of(state)}")
-            return await _open(sheet, past, state, chunks, folder, target, keys, again, as_json=as_json)
+            say(f"using the snapshot that reached a vault on {arrival_time(snapshot)}")
+            return await _read_snapshot(
+                sheet, snapshots, snapshot, chunks, temp_dir, target, keys, next_command, as_json=as_json
+            )
 
 
 @asynccontextmanager
-async def _opened(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[list[Place]]:
-    """The places with these names. InvalidInput: one is none."""
+async def _open_vaults(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[list[Place]]:
+    """Open the vaults in `names` (data directories, bucket URLs or HOST:PORT addresses), and yield them.
+
+    Raises InvalidInput if a name is none of these.
+    """
     from dfs_core.model.member import split_host_port
     from dfs_core.server.recovery.surviving_nodes import Survivors
     from dfs_core.server.recovery.vault_sources import StoredChunks
@@ -137,17 +143,17 @@ async def _opened(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[l
     places: list[Place] = []
     addresses = []
     for name in names:
-        folder = given_path(name)
-        if "://" in name or folder.is_dir():
-            place = name if "://" in name else folder
+        path = given_path(name)
+        if "://" in name or path.is_dir():
+            place = name if "://" in name else path
             places.append(await asyncio.to_thread(StoredChunks.open, place, sheet.cluster))
             continue
         try:
             split_host_port(name)
         except InvalidInput:
             raise InvalidInput(
-                f"{name} is neither a folder nor HOST:PORT: give the data folder of a vault, the address of its bucket"
-                " (s3://…, az://…), or the address at which it runs"
+                f"{name} is neither a directory nor HOST:PORT: give a vault's data directory, the URL of its bucket"
+                " (s3://…, az://…), or its network address"
             ) from None
         addresses.append(name)
     async with AsyncExitStack() as stack:
@@ -158,9 +164,9 @@ async def _opened(sheet: RecoverySheet, names: Sequence[str]) -> AsyncIterator[l
         yield places
 
 
-async def _list(past: VaultSnapshots, again: Again, *, as_json: bool) -> int:
+async def _list_snapshots(snapshots: VaultSnapshots, next_command: NextCommand, *, as_json: bool) -> int:
     line = StatusLine()
-    found = await past.overview(lambda state: line.show(f"reading the state of {moment_of(state)}"))
+    found = await snapshots.overview(lambda state: line.show(f"reading the snapshot of {arrival_time(state)}"))
     line.remove()
     if as_json:
         for each in found:
@@ -169,17 +175,17 @@ async def _list(past: VaultSnapshots, again: Again, *, as_json: bool) -> int:
             out(json.dumps({**state, **each.totals._asdict(), **changes, "cliff": each.is_cliff}))
         return 0
     if not found:
-        raise ChunkNotFound("of every catalog", "no state is complete here: name the other vaults, too")
+        raise ChunkNotFound("of every catalog", "no snapshot is complete here: add the other vaults with --from")
     out_table(("ARRIVED", "FILES", "SIZE", "SINCE THE LINE ABOVE"), map(_row, found), right=frozenset((1, 2)))
-    cliffs = [place for place, each in enumerate(found) if each.is_cliff]
+    cliffs = [index for index, each in enumerate(found) if each.is_cliff]
     best = found[cliffs[-1] - 1 if cliffs else -1].state
     if cliffs:
         say(
-            f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, take the line"
+            f"in a line marked '{LOOK_HERE}', many files were removed or replaced. If that was not you, use the line"
             " above it"
         )
-    say("next: choose a line, and put its time behind --at. For example, this writes the files to the folder 'back':")
-    out(again(best, to="back"))
+    say("next: choose a line and pass its time to --at. For example, this writes the files to the directory 'back':")
+    out(next_command(best, to="back"))
     return 0
 
 
@@ -189,18 +195,18 @@ def _row(each: Compared) -> tuple[str, str, str, str]:
         words = (("new", each.since.added), ("changed", each.since.changed), ("removed", each.since.removed))
         changes = [f"{count:,} {word}" for word, count in words if count] or ["no change"]
     text = ", ".join(changes) + (f"  {LOOK_HERE}" if each.is_cliff else "")
-    return moment_of(each.state), f"{each.totals.files:,}", format_size(each.totals.bytes), text
+    return arrival_time(each.state), f"{each.totals.files:,}", format_size(each.totals.bytes), text
 
 
-async def _open(
+async def _read_snapshot(
     sheet: RecoverySheet,
-    past: VaultSnapshots,
-    state: State,
+    snapshots: VaultSnapshots,
+    snapshot: State,
     chunks: Places,
-    folder: Path,
+    temp_dir: Path,
     target: Path | None,
     keys: Sequence[str],
-    again: Again,
+    next_command: NextCommand,
     *,
     as_json: bool,
 ) -> int:
@@ -209,24 +215,24 @@ async def _open(
     from dfs_core.client import Client
     from dfs_core.server.recovery.snapshot_server import served
 
-    socket = folder / "past.sock"
-    async with served(sheet, await past.catalog(state), chunks, socket), Client.connect(socket) as client:
+    socket = temp_dir / "past.sock"
+    async with served(sheet, await snapshots.catalog(snapshot), chunks, socket), Client.connect(socket) as client:
         if target is None:
             for key in keys or [""]:
                 await list_level(client, key, None, as_json=as_json)
             if not as_json:
-                say("next: write them to a new folder; add --only KEY for one of these files or folders:")
-                out(again(state, to="back"))
+                say("next: write the files to a new directory; add --only KEY to select a file or folder:")
+                out(next_command(snapshot, to="back"))
             return 0
         report = RetrieveReport()
         for key in keys or [""]:
-            await _bring(client, key, target, report)
+            await _download(client, key, target, report)
         out(f"{counted(report.files, 'file')} ({format_size(report.bytes)}) written to {printable(str(target))}")
-        return _ended(report, target)
+        return _print_next_steps(report, target)
 
 
-async def _bring(client: Client, key: str, target: Path, report: RetrieveReport) -> None:
-    """Write a file, or everything below a folder, to the same place below `target`."""
+async def _download(client: Client, key: str, target: Path, report: RetrieveReport) -> None:
+    """Download the file or folder `key` to the same relative path below `target`."""
     from dfs_core.client import IfExists, Problem, retrieve_folder
     from dfs_core.client.tree import path_below
 
@@ -239,26 +245,26 @@ async def _bring(client: Client, key: str, target: Path, report: RetrieveReport)
             await retrieve_folder(client, key, path, report, if_exists=IfExists.FAIL, keep_same=True)
         except KeyNotFound:
             if not key:
-                raise InvalidInput("this state has no files: choose another one, without --at all are listed") from None
+                raise InvalidInput("this snapshot has no files: omit --at to list the other snapshots") from None
             await asyncio.to_thread(path.parent.mkdir, parents=True, exist_ok=True)
             try:
                 report.retrieved(await client.retrieve_path(key, path, if_exists=IfExists.FAIL))
             except KeyNotFound:
-                raise KeyNotFound(key, "without --to, this command lists what there is") from None
+                raise KeyNotFound(key, "omit --to to list the available files") from None
             except DfsError as error:
                 report.failed(Problem(key, error))
 
 
-def _ended(report: RetrieveReport, target: Path) -> int:
-    """Say what to do next."""
+def _print_next_steps(report: RetrieveReport, target: Path) -> int:
+    """Print what the user should do after the download, and return the exit code."""
     if report.there:
-        say(f"{counted(report.there, 'file')} had been written before")
+        say(f"{counted(report.there, 'file')} already written by an earlier run")
     if any(isinstance(error, FileThere) for error in report.errors):
-        say("files that exist with other content were not overwritten: choose a new folder with --to for these")
+        say("existing files with different content were not overwritten: give a new directory with --to to get them")
     if any(not isinstance(error, FileThere) for error in report.errors):
         say(
-            "some files are not complete here. If there are other vaults, run the command again with --from for each of"
-            " them: it fetches only what is missing"
+            "some files could not be recovered. If there are other vaults, run the command again with --from for each"
+            " vault: it downloads only the missing files"
         )
     if not report.errors:
         say("next: check the files. To put them into a cluster:")

@@ -1,4 +1,4 @@
-"""`dfs-core retrieve` and `cat`: stored files back to disk or to standard output."""
+"""`dfs-core retrieve` and `cat`: download stored files to disk or to standard output."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ STDOUT = "-"
 
 RENAMED_SHOWN = 10
 
-WHAT_ELSE = "use --if-exists replace, number or skip to decide otherwise"
+IF_EXISTS_HINT = "to handle existing files, use --if-exists replace, number or skip"
 
 
 @click.command()
@@ -42,16 +42,16 @@ WHAT_ELSE = "use --if-exists replace, number or skip to decide otherwise"
     "output",
     metavar="PATH",
     type=PLACE,
-    help=("Target; '-' is standard output. Default: the last part of the key, in the current folder."),
+    help=("Output path; '-' for standard output. Default: the last part of the key, in the current directory."),
 )
-@click.option("-r", "recursive", is_flag=True, help="Write everything below KEY/ to a folder.")
-@click.option("--version", "version", type=WholeNumber(1), help="An older version ('dfs-core history' lists them).")
+@click.option("-r", "recursive", is_flag=True, help="Write everything below KEY/ to a directory.")
+@click.option("--version", "version", type=WholeNumber(1), help="Retrieve this version (see 'dfs-core history').")
 @at_option
-@click.option("--range", "part", type=RANGE, help="Bytes A-B (including B), A- or -N (the last N).")
+@click.option("--range", "part", type=RANGE, help="Byte range: A-B (inclusive), A- or -N (the last N bytes).")
 @click.option(
     "--if-exists",
     type=click.Choice([choice.value for choice in IfExists]),
-    help="For an existing file. Default: replace if -o names it, else fail.",
+    help="What to do if the file exists. Default: replace if -o names it, else fail.",
 )
 @node_options
 def retrieve(
@@ -64,76 +64,82 @@ def retrieve(
     if_exists: str | None,
     where: Where,
 ) -> int:
-    """Retrieve a stored file or, with -r, a folder. A file can also be named by the BLAKE3 of its content.
+    """Retrieve a stored file or, with -r, a folder. A file can also be named by the BLAKE3 hash of its content.
 
-    A file appears complete and verified, or not at all. If -o names a folder, the file goes into it. To continue an
-    interrupted retrieve, repeat the command.
+    A file appears only once it is complete and verified. If -o names a directory, the file is written into it. To
+    resume an interrupted download, repeat the command.
 
-    An existing file is replaced if -o names it. If its name comes from the key (no -o, a folder, -r), it is kept,
-    and the command fails unless it has the stored content. --if-exists changes this: replace, number (the new file
-    is called NAME-2), skip or fail. Devices and pipes are written to.
+    An existing file is replaced if -o names it. If the file name comes from the key (without -o, with -o DIRECTORY, or
+    with -r), an existing file is kept, and the command fails unless the file already has the stored content.
+    --if-exists overrides this: replace, number (save the new file as NAME-2), skip or fail. If the target is a device
+    or a pipe, the content is written to it.
 
-    With -r, everything below KEY/ is written to the folder that -o names, which is created if necessary (default: the
-    last part of the key, in the current folder). KEY '' means everything. Repeated, the command retrieves what is
-    missing; with --if-exists replace, it also replaces files with other content, permissions or time. Links that were
-    stored as links are restored as links, except those that lead out of the folder.
+    With -r, everything below KEY/ is written to the directory given by -o, which is created if necessary (default: the
+    last part of the key, in the current directory). KEY '' means everything. Repeating the command retrieves the
+    missing files. With --if-exists replace, it also replaces files whose content, permissions or modification time
+    differ. Stored symlinks are restored as symlinks, unless they point outside the directory.
 
     Example: dfs-core retrieve -r Pictures/2024 -o ~/Desktop/holiday
     """
     if if_exists and output == STDOUT:
         raise click.UsageError("--if-exists has no effect with '-o -', which writes no file")
-    _check_one(version, at)
+    _check_version_or_time(version, at)
     if recursive:
         if version or part or output == STDOUT:
             raise click.UsageError("-r cannot be combined with --version, --range or '-o -'")
         if output is None and not name.strip("/"):
-            raise click.UsageError("retrieving everything needs a folder: add -o FOLDER")
+            raise click.UsageError("retrieving everything needs a target directory: add -o DIR")
         return with_client(where, lambda client: _retrieve_folder(client, name, output, if_exists, at))
     refuse_folders(name)
     if output == STDOUT:
         return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
-    target = _place(name, output, if_exists)
+    target = _destination(name, output, if_exists)
     return with_client(where, lambda client: _retrieve_file(client, name, target, version or 0, at, part))
 
 
 @click.command()
 @click.argument("name", metavar="KEY|b3:HASH", type=KEY)
-@click.option("--version", "version", type=WholeNumber(1), help="An older version.")
+@click.option("--version", "version", type=WholeNumber(1), help="Write this older version.")
 @at_option
-@click.option("--range", "part", type=RANGE, help="Bytes A-B (including B), A- or -N (the last N).")
+@click.option("--range", "part", type=RANGE, help="Byte range: A-B (inclusive), A- or -N (the last N bytes).")
 @node_options
 def cat(name: str, version: int | None, at: datetime | None, part: ByteRange | None, where: Where) -> int:
     """Write a stored file to standard output.
 
-    Errors during the transfer are only known at the end: check the exit code.
+    An error can occur after some of the content has been written, so check the exit code.
     """
-    _check_one(version, at)
+    _check_version_or_time(version, at)
     refuse_folders(name)
     return with_client(where, lambda client: _to_stdout(client, name, version or 0, at, part))
 
 
-def _check_one(version: int | None, at: datetime | None) -> None:
+def _check_version_or_time(version: int | None, at: datetime | None) -> None:
     if version and at:
         raise click.UsageError("--version and --at cannot be combined")
 
 
-def _place(name: str, output: str | None, if_exists: str | None) -> Place:
-    """Where to write. A file that the user names is replaced; a name that comes from the key may belong to another
-    file.
+def _destination(name: str, output: str | None, if_exists: str | None) -> Place:
+    """Return the path that the key `name` is downloaded to, and what to do if that path exists.
+
+    By default, a file that the user named with -o is replaced. A file whose name comes from the key is not, because it
+    may be an unrelated file.
     """
     last = file_name(name.rpartition("/")[2] or name)
-    wanted = IfExists(if_exists) if if_exists else None
+    policy = IfExists(if_exists) if if_exists else None
     path = Path(output) if output is not None else Path(last)
     if output is not None and not (output.endswith("/") or path.is_dir()):
-        return Place(path, wanted or IfExists.REPLACE)
+        return Place(path, policy or IfExists.REPLACE)
     path = path / last if output is not None else path
     from dfs_core.client.local_writer import PossibleNames  # `cat` starts faster without it
 
-    return Place(PossibleNames().of(path) if path.parent.is_dir() else path, wanted or IfExists.FAIL)
+    return Place(PossibleNames().of(path) if path.parent.is_dir() else path, policy or IfExists.FAIL)
 
 
 async def _bounds(client: Client, name: str, version: int, part: ByteRange | None) -> tuple[int, int]:
-    """The range to request, end exclusive, -1 open. For the last N bytes, the file's size is needed first."""
+    """Return the byte range to request as (start, end). `end` is exclusive, or -1 for the end of the file.
+
+    A request for the last N bytes first queries the file's size.
+    """
     if part is None:
         return 0, -1
     if not part.last:
@@ -167,14 +173,14 @@ async def _retrieve_file(
         try:
             done = await lasting(retrieve)
         except FileThere as error:
-            say(f"{error}; {WHAT_ELSE}")
+            say(f"{error}; {IF_EXISTS_HINT}")
             return exit_code_of(error)
-    numbered = target.if_exists is IfExists.NUMBER  # otherwise print the path as named, not where a link leads
+    numbered = target.if_exists is IfExists.NUMBER  # otherwise print the given path, not a symlink's target
     path = printable(str(target.path.with_name(done.path.name) if numbered else target.path))
     key = printable(done.entry.key)
     if done.skipped:
         same = target.if_exists is IfExists.FAIL
-        differs = ", with another time or other permissions" if done.differs else ""
+        differs = ", but a different mtime or permissions" if done.differs else ""
         out(f"{path} already has the content of {key}{differs}" if same else f"skipped {key}: {path} exists")
     else:
         resumed = f", {format_size(done.resumed)} of it from an earlier run" if done.resumed else ""
@@ -208,45 +214,45 @@ async def _retrieve_folder(
 
     await note_expiry(client, at)
     prefix = name.rstrip("/")
-    folder = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
+    target = Path(output if output is not None else file_name(prefix.rpartition("/")[2]))
     report = RetrieveReport()
-    wanted = IfExists(if_exists or IfExists.FAIL)
+    policy = IfExists(if_exists or IfExists.FAIL)
     try:
         with ProgressBar(f"retrieving {escaped(prefix) or 'everything'}") as report.bar:
             if report.bar.watched:
-                with contextlib.suppress(Refused):  # the node is too old
+                with contextlib.suppress(Refused):  # older nodes do not support this request
                     totals = (await client.folder_totals(prefix, at=at)).totals
                     report.bar.set_total(sum(one.bytes for one in totals))
-            stale = await retrieve_folder(client, prefix, folder, report, if_exists=wanted, keep_same=True, at=at)
+            stale = await retrieve_folder(client, prefix, target, report, if_exists=policy, keep_same=True, at=at)
     except KeyNotFound:
         try:
             if not prefix:
                 raise
-            return await _retrieve_file(client, name, _place(name, output, if_exists), 0, at, None)
+            return await _retrieve_file(client, name, _destination(name, output, if_exists), 0, at, None)
         except KeyNotFound:
             if at:
                 raise nothing_then(f"{prefix}/" if prefix else "") from None
             raise
-    there = f"; {report.there:,} existed already" if report.there else ""
+    skipped = f"; {report.there:,} existed already" if report.there else ""
     if report.differing:
-        there += f", {report.differing:,} of them with another time or other permissions"
-    out(f"retrieved {counted(report.files, 'file')} to {printable(str(folder))} ({format_size(report.bytes)}){there}")
+        skipped += f", {report.differing:,} of them with a different mtime or permissions"
+    out(f"retrieved {counted(report.files, 'file')} to {printable(str(target))} ({format_size(report.bytes)}){skipped}")
     for outcome in report.renamed[:RENAMED_SHOWN]:
         say(
-            f"{outcome.entry.key} was written as {outcome.path}: a folder has its name, or the file system does not"
-            " accept it or takes it for another file's"
+            f"{outcome.entry.key} was written as {outcome.path}: a directory has the same name, or the file system"
+            " rejects the name or treats it as equal to another file's name"
         )
     if len(report.renamed) > RENAMED_SHOWN:
         say(f"and {len(report.renamed) - RENAMED_SHOWN:,} more were renamed for the same reason")
     if stale:
         say(STALE)
     if any(isinstance(error, FileThere) for error in report.errors):
-        say(WHAT_ELSE)
+        say(IF_EXISTS_HINT)
     return exit_code_of_all(report.errors)
 
 
 class RetrieveReport(Report):
-    """Reports what became of each file of a folder."""
+    """Progress reporter of a folder download: counts the files that were written, skipped or renamed."""
 
     def __init__(self) -> None:
         super().__init__("retrieving")

@@ -1,4 +1,4 @@
-"""`dfs-core serve`: the cluster's files for programs that speak other protocols."""
+"""`dfs-core serve`: run the S3 gateway, which serves the cluster's files to S3 clients."""
 
 from __future__ import annotations
 
@@ -23,29 +23,32 @@ from dfs_core.util.malloc import returning_memory, use_one_heap
 if TYPE_CHECKING:
     from dfs_core.client import Client
 
-_PATIENCE_S = 30.0  # a service may start together with its node
+_NODE_WAIT_S = 30.0  # how long to wait for the node, which may be starting at the same time
 _LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 
 @click.group()
 def serve() -> None:
-    """Serve the files to programs that speak S3, such as rclone, restic and boto3."""
+    """Serve the cluster's files to S3 clients such as rclone, restic and boto3."""
 
 
 @serve.command()
 @click.option(
-    "--listen", default="127.0.0.1:7480", show_default=True, metavar="HOST:PORT", help="Where clients connect."
+    "--listen", default="127.0.0.1:7480", show_default=True, metavar="HOST:PORT", help="Address to listen on."
 )
-@click.option("--certificate", metavar="FILE", type=PATH, help="A certificate (PEM): clients connect with HTTPS.")
-@click.option("--key", metavar="FILE", type=PATH, help="Its private key, if it is not in the same file.")
+@click.option("--certificate", metavar="FILE", type=PATH, help="TLS certificate (PEM); enables HTTPS.")
+@click.option("--key", metavar="FILE", type=PATH, help="Private key, if it is not in the certificate file.")
 @click.option(
-    "--domain", multiple=True, metavar="NAME", help="Each bucket has a host name of its own: BUCKET.NAME. Repeatable."
+    "--domain", multiple=True, metavar="NAME", help="Accept virtual-hosted-style requests to BUCKET.NAME; repeatable."
 )
-@click.option("--events", metavar="URL", default="", help="Post each change of an object to this webhook, as JSON.")
+@click.option("--events", metavar="URL", default="", help="Post S3 event notifications to this webhook, as JSON.")
 @click.option(
-    "--events-for", multiple=True, metavar="PATTERN", help="Only of such objects, like 'photos/*.jpg'. Repeatable."
+    "--events-for",
+    multiple=True,
+    metavar="PATTERN",
+    help="Post events only for objects like 'photos/*.jpg'; repeatable.",
 )
-@click.option("--until-input-ends", is_flag=True, hidden=True, help="End with the program at the other end of a pipe.")
+@click.option("--until-input-ends", is_flag=True, hidden=True, help="Exit when standard input is closed.")
 @node_options
 def s3(
     where: Where,
@@ -57,29 +60,29 @@ def s3(
     events_for: tuple[str, ...],
     until_input_ends: bool,
 ) -> int:
-    """Answer S3 clients until Ctrl-C or SIGTERM.
+    """Run the S3 gateway until Ctrl-C or SIGTERM.
 
-    Clients need an access key ('dfs-core access create'). Other addresses than those of this machine need a
-    certificate. When it is ready, it prints one line of JSON to standard output: event, url. Everything else goes to
-    standard error.
+    Clients need an access key ('dfs-core access create'). Listening on an address other than localhost requires a
+    certificate. When the gateway is ready, it prints one line of JSON to standard output, with the fields event and
+    url. Everything else goes to standard error.
     """
     from dfs_core.gateway.run import check_listen, read_address, serve
 
     if where.elsewhere:
-        raise InvalidInput("the endpoint needs a full node on this machine; leave out --connect and --operator-dir")
+        raise InvalidInput("the S3 gateway needs a full node on this machine; leave out --connect and --operator-dir")
     host, port = read_address(listen)
     check_listen(host, certificate)
-    if until_input_ends:  # the node keeps the address out of the options, which everybody on the machine can read
+    if until_input_ends:  # The node passes the URL in the environment, because all local users can read command lines.
         events = events or os.environ.get("DFS_S3_EVENTS", "")
     if events and not events.startswith(("http://", "https://")):
-        raise InvalidInput(f"--events is the URL of a webhook, like https://HOST/PATH, not {events!r}")
+        raise InvalidInput(f"--events must be the URL of a webhook, like https://HOST/PATH, not {events!r}")
     if events_for and not events:
         raise InvalidInput("--events-for needs --events")
     logs = logging.StreamHandler(sys.stderr)
     logs.setFormatter(LogLines(_LOG_FORMAT))
     logging.basicConfig(level=logging.INFO, handlers=[logs])
 
-    def say_ready(url: str) -> None:
+    def print_ready(url: str) -> None:
         out(json.dumps({"event": "ready", "url": url}))
         sys.stdout.flush()
 
@@ -96,9 +99,9 @@ def s3(
                 domains=domain,
                 events=events,
                 events_for=events_for,
-                ready=say_ready,
+                ready=print_ready,
             )
 
     use_one_heap()
-    with_client(where, run, patience_s=_PATIENCE_S, fast=True)
+    with_client(where, run, patience_s=_NODE_WAIT_S, fast=True)
     return 0

@@ -1,4 +1,4 @@
-"""`dfs-core service`: let the operating system run this machine's node."""
+"""`dfs-core service`: install and manage the systemd or launchd service that runs this machine's node."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
 
 NOT_RUNNING = 13
 _START_S = 20.0
-_LOOK_S = 0.2
+_POLL_S = 0.2
 
 
 def _service_options(command: Command) -> Command:
-    """--system, --unit and --unit-dir, which the command gets as `found`."""
+    """Add the options --system, --unit and --unit-dir to a command."""
     options: list[Callable[[Command], Command]] = [
-        click.option("--system", is_flag=True, help="A service of the system instead of this user; needs sudo."),
-        click.option("--unit", default="dfs", show_default=True, help="Its name, if this machine runs several nodes."),
+        click.option("--system", is_flag=True, help="Use a system service instead of a user service; needs sudo."),
+        click.option("--unit", default="dfs", show_default=True, help="Service name, to run several nodes."),
         click.option(
-            "--unit-dir", type=PATH, metavar="DIR", help="Folder for its description. Default: the usual one."
+            "--unit-dir", type=PATH, metavar="DIR", help="Directory of the unit file. Default: the standard one."
         ),
     ]
     for option in reversed(options):
@@ -48,7 +48,7 @@ def _service_options(command: Command) -> Command:
 
 @click.group("service")
 def service_command() -> None:
-    """Let the operating system run this machine's node: from boot on, and again after a failure.
+    """Run this machine's node as a service that starts at boot and restarts after a failure.
 
     This writes a systemd unit, or a launchd job on macOS.
     """
@@ -57,11 +57,11 @@ def service_command() -> None:
 @service_command.command()
 @click.argument("node_options", metavar="[-- OPTION...]", nargs=-1, type=click.UNPROCESSED)
 @data_dir_option
-@click.option("--user", default="", help="User of a system service. Default: the owner of the data folder.")
+@click.option("--user", default="", help="User that runs a system service. Default: the data directory's owner.")
 @click.option(
-    "--environment", metavar="FILE", type=PATH, help="A file with variables for the node, such as keys for a bucket."
+    "--environment", metavar="FILE", type=PATH, help="File with environment variables, such as bucket credentials."
 )
-@click.option("--print", "only_print", is_flag=True, help="Only print the description.")
+@click.option("--print", "only_print", is_flag=True, help="Only print the unit file.")
 @_service_options
 def install(
     node_options: tuple[str, ...],
@@ -73,88 +73,92 @@ def install(
     unit: str,
     unit_dir: Path | None,
 ) -> int:
-    """Start the node now and at each boot, and again after a failure.
+    """Install the node's service. It starts the node now, at each boot, and after a failure.
 
-    Make the node first ('dfs-core init' or 'dfs-core join'). Each OPTION behind '--' is one of 'dfs-core node'. The
-    same command changes a service that exists.
+    Create the node first ('dfs-core init' or 'dfs-core join'). Each OPTION after '--' is passed to 'dfs-core node'. Run
+    this command again to change an existing service.
 
-    A service of the user runs without a login only if systemd lets it linger, which this command asks for. A service of
-    the system can write to the node's folder only.
+    A user service keeps running without a login only if systemd lingering is enabled, which this command requests. A
+    system service can write only to the node's data directory.
 
-    Folders of 'dfs-core folder add' have a service of their own, which this command starts anew, too.
+    Synced folders ('dfs-core folder add') have a separate service, which this command also restarts.
     """
-    found = service(unit, system=system, folder=unit_dir)
+    managed = service(unit, system=system, folder=unit_dir)
     has_folders = unit == "dfs" and not (system or unit_dir or only_print)
-    if has_folders and data_dir is None and own_node() is None and _renew_folders():
+    if has_folders and data_dir is None and own_node() is None and _restart_sync_service():
         return 0
     plan = _plan((data_dir or node_data_dir()).absolute(), node_options, user, environment)
     if only_print:
-        out(found.text(plan), end="")
+        out(managed.text(plan), end="")
         return 0
-    if _answers(plan.data_dir) and found.state().state != "active":
-        raise InvalidInput("this node is running already, without the service: stop it first, then run this again")
-    found.install(plan)
-    out(f"the service {unit} runs the node in {plan.data_dir}; its log: {found.logs()}")
-    if not found.start_at_boot():
-        say(f"it starts when you log in. To start it at boot: {found.by_hand()}")
+    if _is_running(plan.data_dir) and managed.state().state != "active":
+        raise InvalidInput("this node is already running outside the service: stop it first, then run this again")
+    managed.install(plan)
+    out(f"the service {unit} runs the node in {plan.data_dir}; its log: {managed.logs()}")
+    if not managed.start_at_boot():
+        say(f"the service starts when you log in. To start it at boot: {managed.by_hand()}")
     if has_folders:
-        _renew_folders()
-    return _wait(found, plan.data_dir)
+        _restart_sync_service()
+    return _wait_for_node(managed, plan.data_dir)
 
 
-def _renew_folders() -> bool:
-    """Whether the user has synchronised folders, for which a service of its own now runs."""
+def _restart_sync_service() -> bool:
+    """Restart the sync service if the user has synced folders, and return whether there are any."""
     from dfs_core.local.folder_service import renew
 
     if count := renew():
-        out(f"another service keeps {counted(count, 'folder')} the same; 'dfs-core folder list' shows how it goes")
+        out(f"a separate service syncs {counted(count, 'folder')}; 'dfs-core folder list' shows the status")
     return count > 0
 
 
 def _plan(data_dir: Path, options: tuple[str, ...], user: str, environment: Path | None) -> ServicePlan:
-    """InvalidInput, ConfigError: there is no node in the folder, or it cannot run with these settings."""
+    """Validate the node in `data_dir` and its `options`, and return the plan for its service.
+
+    Raises InvalidInput if `data_dir` has no node or is part of a local cluster, and ConfigError if the node's settings
+    are invalid.
+    """
     from dfs_core.server.config import NodeConfig
     from dfs_core.store.data_dir import MARKER_NAME
     from dfs_core.store.object_url import ObjectPlace
 
     if not (data_dir / MARKER_NAME).exists():
         raise InvalidInput(
-            f"there is no node in {data_dir}: make one with 'dfs-core init' or 'dfs-core join', or name its folder "
-            "with --data-dir"
+            f"there is no node in {data_dir}: create one with 'dfs-core init' or 'dfs-core join', or give its "
+            "data directory with --data-dir"
         )
     if local_cluster_of(data_dir) is not None:
         raise InvalidInput("this node belongs to a local cluster, which 'dfs-core local up' starts")
     node.make_context("dfs-core node", list(options))  # a misspelt option is reported now, not in the log
     config = NodeConfig.load(data_dir)
-    place = ObjectPlace.parse(config.chunks).folder if config.chunks else None
+    chunk_dir = ObjectPlace.parse(config.chunks).folder if config.chunks else None
     set_here = sorted(name for name in os.environ if name.removeprefix("DFS_").lower() in NodeConfig.__slots__)
     if ignored := [name for name in set_here if name.startswith("DFS_") and name != "DFS_DATA_DIR"]:
-        say(f"the service does not see {', '.join(ignored)}: write such settings to {data_dir / 'node.toml'}")
-    return ServicePlan(data_dir, options, user, environment, (place,) if place else ())
+        say(f"the service does not inherit {', '.join(ignored)}: put these settings in {data_dir / 'node.toml'}")
+    return ServicePlan(data_dir, options, user, environment, (chunk_dir,) if chunk_dir else ())
 
 
-def _answers(data_dir: Path) -> bool:
-    """Whether the node in this folder is running."""
+def _is_running(data_dir: Path) -> bool:
+    """Return whether the node in `data_dir` responds on its control socket."""
     with suppress(DfsError):
         return answers(find_control_socket(data_dir))
     return False
 
 
-def _wait(found: Service, data_dir: Path) -> int:
-    """Wait until the node answers. Returns the exit code."""
+def _wait_for_node(managed: Service, data_dir: Path) -> int:
+    """Wait until the node responds, and return the exit code: 0, or 13 if it fails or does not start in time."""
     give_up_at = time.monotonic() + _START_S
-    while not _answers(data_dir):
-        state = found.state()
+    while not _is_running(data_dir):
+        state = managed.state()
         ended = state.state in ("failed", "inactive") or (state.state == "activating" and state.exit_code > 0)
         if ended or time.monotonic() >= give_up_at:
-            say(f"the node has not started{_ended(state)}; see {found.logs()}")
+            say(f"the node has not started{_exit_text(state)}; see {managed.logs()}")
             return NOT_RUNNING
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
     return 0
 
 
-def _ended(state: ServiceState) -> str:
-    """The exit code of the last run, and its meaning."""
+def _exit_text(state: ServiceState) -> str:
+    """Return a message suffix with the service's last exit code and its meaning, or "" if it did not fail."""
     if state.exit_code <= 0:
         return ""
     if state.exit_code > SIGNALLED:
@@ -167,21 +171,24 @@ def _ended(state: ServiceState) -> str:
 @json_option
 @_service_options
 def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int:
-    """Show whether the service runs, and whether it starts at boot. Exit code 13 if it does not run."""
-    found = service(unit, system=system, folder=unit_dir)
-    state = found.state()
+    """Show whether the service is running and starts at boot. The exit code is 13 if it is not running."""
+    managed = service(unit, system=system, folder=unit_dir)
+    state = managed.state()
     if as_json:
         out_json(state)
     elif not state.installed:
-        whose = "the system" if system else "this user (--system: those of the system)"
-        say(f"there is no service {unit} of {whose}; 'dfs-core service install' makes one")
+        scope = "the system" if system else "this user (add --system for system services)"
+        say(f"there is no service {unit} for {scope}; 'dfs-core service install' creates one")
     else:
         out_facts(
             [
-                ("service", f"{state.state}{f', process {state.pid}' if state.pid else _ended(state)}"),
-                ("at boot", "it starts" if state.at_boot else f"it does not start; to change this: {found.by_hand()}"),
+                ("service", f"{state.state}{f', process {state.pid}' if state.pid else _exit_text(state)}"),
+                (
+                    "at boot",
+                    "it starts" if state.at_boot else f"it does not start; to change this: {managed.by_hand()}",
+                ),
                 ("file", state.path),
-                ("log", found.logs()),
+                ("log", managed.logs()),
             ]
         )
     return 0 if state.state == "active" else NOT_RUNNING
@@ -190,17 +197,17 @@ def status(system: bool, unit: str, unit_dir: Path | None, as_json: bool) -> int
 @service_command.command()
 @_service_options
 def remove(system: bool, unit: str, unit_dir: Path | None) -> int:
-    """Stop the node and delete the service, and that of 'dfs-core folder', too. All data stays."""
-    found = service(unit, system=system, folder=unit_dir)
+    """Stop the node and remove its service. The service of 'dfs-core folder' is also removed. No data is deleted."""
+    managed = service(unit, system=system, folder=unit_dir)
     if unit == "dfs" and not (system or unit_dir):
         from dfs_core.client.sync_service.config import listed
         from dfs_core.local.folder_service import end
 
         if listed():
             end()
-            out("folders are no longer kept the same; 'dfs-core folder resume' begins again")
-    if found.remove():
-        out(f"the service {unit} is removed; the node's data stays")
+            out("folders are no longer synced; 'dfs-core folder resume' starts syncing again")
+    if managed.remove():
+        out(f"the service {unit} is removed; the node's data is kept")
     else:
-        out(f"there is no service {shell_word(unit)}: {found.path} does not exist")
+        out(f"there is no service {shell_word(unit)}: {managed.path} does not exist")
     return 0

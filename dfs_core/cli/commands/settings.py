@@ -1,4 +1,4 @@
-"""`dfs-core settings`: the settings of the cluster."""
+"""`dfs-core settings`: show and change the cluster-wide settings."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 
 
 _RETENTION = {
-    "history_ms": "every version of a key can be restored for this time ('dfs-core history')",
-    "history_versions": "this many newest versions of a key can be restored at any time",
-    "removed_ms": "a removed key can be restored for this time ('dfs-core restore')",
-    "grace_ms": "chunks without references are kept for this time",
+    "history_ms": "every version of a key can be restored for this long ('dfs-core history')",
+    "history_versions": "this many of a key's newest versions can always be restored",
+    "removed_ms": "a removed key can be restored for this long ('dfs-core restore')",
+    "grace_ms": "unreferenced chunks are kept for this long",
 }
 
 
@@ -36,20 +36,21 @@ _RETENTION = {
 @json_option
 @with_node
 async def settings(client: Client, name: str | None, value: str | None, yes: bool, as_json: bool) -> None:
-    """Show the settings of the cluster, or one of them; with VALUE, change it on every node.
+    """Show all cluster settings or the setting NAME; with VALUE, change it on every node.
 
-    A change of 'copies' first shows what it moves. Fewer copies, and shorter times or fewer versions that would delete
-    anything (history_ms, history_versions, removed_ms, grace_ms), need a confirmation, without a terminal --yes. VALUE
-    is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
+    VALUE is a whole number, a duration (7d, 12h) for names ending in _ms, or a size (4M) for names ending in _bytes or
     _bytes_s.
+
+    Changing 'copies' first shows how much data will move. Lowering it needs confirmation. So does lowering history_ms,
+    history_versions, removed_ms or grace_ms, if that could delete anything. Without a terminal, confirm with --yes.
     """
     if name is not None and value is not None:
-        wanted = _parse(name, value)
-        question = await _question(client, name, wanted)
+        new_value = _parse(name, value)
+        question = await _question(client, name, new_value)
         if question and not yes and not confirmed(question):
             out("not confirmed: nothing was changed")
             return
-        await decision_of(client, client.change_setting(name, wanted))
+        await decision_of(client, client.change_setting(name, new_value))
     found = await client.settings()
     if found.stale:
         say(STALE)
@@ -60,20 +61,27 @@ async def settings(client: Client, name: str | None, value: str | None, yes: boo
     if as_json:
         out_json(*chosen)
     elif name is not None:
-        out(_shown(name, chosen[0].value))
+        out(_format_value(name, chosen[0].value))
     else:
         out_table(("SETTING", "VALUE", "DEFAULT", "MEANS"), [_setting_row(setting) for setting in chosen])
 
 
-async def _question(client: Client, name: str, wanted: int) -> str:
-    """The question before a change that deletes data; empty if it deletes none."""
-    if name == "copies" and 1 <= wanted <= COPIES_MAX:
-        return f"Keep only {wanted} of each chunk?" if await _print_effect_of_copies(client, wanted) else ""
+async def _question(client: Client, name: str, new_value: int) -> str:
+    """Return the confirmation prompt for changing the setting `name`, or "" if the change deletes no data.
+
+    Also prints the effects of the change.
+    """
+    if name == "copies" and 1 <= new_value <= COPIES_MAX:
+        return (
+            f"Keep only {counted(new_value, 'copy')} of each chunk?"
+            if await _print_effect_of_copies(client, new_value)
+            else ""
+        )
     if name not in _RETENTION:
         return ""
     found = await client.settings()
     before = next((each for each in found.settings if each.name == name), None)
-    if before is None or not before.least <= wanted < before.value:
+    if before is None or not before.least <= new_value < before.value:
         return ""
     status = await client.status()
     older = status.versions - status.keys
@@ -83,32 +91,34 @@ async def _question(client: Client, name: str, wanted: int) -> str:
         at_stake = counted(older, "older version") if older > 0 else ""
     if not at_stake:
         return ""
-    say(f"{name} is {_shown(name, before.value)}: {_RETENTION[name]}")
-    return f"Reduce it to {_shown(name, wanted)}? What exceeds this of {at_stake} is deleted soon and permanently."
+    say(f"{name} is {_format_value(name, before.value)}: {_RETENTION[name]}")
+    return f"Reduce it to {_format_value(name, new_value)}? Up to {at_stake} will soon be deleted permanently."
 
 
 async def _print_effect_of_copies(client: Client, copies: int) -> bool:
-    """Print what another number of copies moves and how much fits then. True: there would be fewer copies."""
+    """Print how changing the number of copies affects data movement and capacity. Return True if copies are removed."""
     found = await decision_of(client, client.preview_layout([], copies))
     if found.copies_before != found.copies_after:
         say(
             f"{counted(found.copies_after, 'copy')} instead of {found.copies_before}: {found.moved_chunks:,} new "
-            f"copies, {format_size(found.moved_bytes)}; {format_size(found.usable_after)} fit then, "
-            f"{format_size(found.usable_before)} before"
+            f"copies, {format_size(found.moved_bytes)}; usable capacity {format_size(found.usable_after)} "
+            f"(before: {format_size(found.usable_before)})"
         )
     if found.copies_after < copies:
-        few = f"{few_nodes(found.copies_after)}, so there are {found.copies_after} of {copies}"
+        few = f"{few_nodes(found.copies_after)}, so files get {found.copies_after} of {copies} copies"
         say(advised(few, ADD_OR_FEWER(copies=found.copies_after)))
     return found.copies_after < found.copies_before
 
 
 def _setting_row(setting: SettingEntry) -> tuple[str, str, str, str]:
     name = setting.name
-    return (name, _shown(name, setting.value), _shown(name, setting.default), setting.means)
+    return (name, _format_value(name, setting.value), _format_value(name, setting.default), setting.means)
 
 
 def _parse(name: str, value: str) -> int:
-    """Parse the value of a setting. InvalidInput."""
+    """Parse `value` as a number, duration or size, depending on the setting's name. Raises InvalidInput if it is
+    none.
+    """
     if value.isascii() and value.isdigit():
         return int(value)
     if name.endswith("_ms"):
@@ -118,8 +128,8 @@ def _parse(name: str, value: str) -> int:
     raise InvalidInput(f"{name} must be a whole number, not {value!r}")
 
 
-def _shown(name: str, value: int) -> str:
-    """The value in the largest unit that is exact."""
+def _format_value(name: str, value: int) -> str:
+    """Format a setting's value for display: as a duration or size if its name indicates one, otherwise as a number."""
     if name.endswith("_ms") and value:
         for unit_ms, unit in ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s")):
             if value % unit_ms == 0:

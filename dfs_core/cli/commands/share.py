@@ -1,4 +1,4 @@
-"""`dfs-core share`: a link to one file, for people without an access key."""
+"""`dfs-core share`: create a presigned URL with which people without an access key can download one file."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("key", type=KEY)
-@click.option("--for", "for_s", type=DURATION, default="7d", show_default=True, help="How long the link works.")
+@click.option("--for", "for_s", type=DURATION, default="7d", show_default=True, help="How long the URL is valid.")
 @click.option(
-    "--endpoint", metavar="URL", default="", help="Where others reach the S3 endpoint. Default: the running one."
+    "--endpoint", metavar="URL", default="", help="Public URL of the S3 gateway. Default: the running gateway."
 )
 @node_options
 def share(key: str, for_s: float, endpoint: str, where: Where) -> int:
-    """Print a link with which anybody can download the file KEY.
+    """Print a presigned URL with which anyone can download the file KEY.
 
-    It leads to an S3 endpoint of the cluster ('dfs-core serve s3') and works for at most 7 days. 'dfs-core access
-    revoke links' ends all links.
+    The URL points to an S3 gateway of the cluster ('dfs-core serve s3') and is valid for at most 7 days. 'dfs-core
+    access revoke links' revokes all such URLs.
     """
     from dfs_core.gateway.share_links import advice, link_to
 
-    async def talk(client: Client) -> int:
-        link = await decision_of(client, link_to(client, key, for_s, endpoint))
-        out(link)
-        if more := advice(link):
-            say(more)
+    async def run(client: Client) -> int:
+        url = await decision_of(client, link_to(client, key, for_s, endpoint))
+        out(url)
+        if hint := advice(url):
+            say(hint)
         return 0
 
-    return with_client(where, talk)
+    return with_client(where, run)

@@ -1,4 +1,4 @@
-"""`dfs-core store`: files, folders and standard input into the cluster."""
+"""`dfs-core store`: upload files, directories or standard input to the cluster."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _STDIN_BLOCK_BYTES = 1024 * 1024
 
 
 class StoreOptions(NamedTuple):
-    """The options of `store`."""
+    """The parsed options of `dfs-core store`."""
 
     key: str
     prefix: str
@@ -64,7 +64,7 @@ class StoreOptions(NamedTuple):
 @click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(allow_dash=True, readable=False))
 @click.option("--key", default="", type=KEY, help="Key to store it under; for one PATH only. Required for '-'.")
 @click.option("--prefix", default="", type=KEY, help="Put keys below PREFIX: PREFIX/NAME.")
-@click.option("-r", "recursive", is_flag=True, help="Store folders with all files in them.")
+@click.option("-r", "recursive", is_flag=True, help="Store directories recursively.")
 @click.option("--min-copies", type=WholeNumber(1, 10), help="Wait for N durable copies of each chunk.")
 @links_option()
 @exclude_options
@@ -85,18 +85,19 @@ def store(
 ) -> int:
     """Store files, or standard input with PATH '-' and --key.
 
-    The key of a file is its name: photos/a.jpg is stored as 'a.jpg', with --prefix P as 'P/a.jpg'. With -r, files in a
-    folder get the folder's name and their path in it. Storing a key again makes a new version.
+    The key of a file is its name: photos/a.jpg is stored as 'a.jpg', or with --prefix P as 'P/a.jpg'. With -r, the key
+    of each file is the directory's name followed by the file's path within it. Storing a key again creates a new
+    version.
 
-    The command returns when every file is on enough disks. With -r, files that are already stored with the same content
-    are skipped: after an interruption, repeat the command. Files that cannot be read are reported and the others
-    stored; the exit code is then not 0. Data of dfs itself in a folder (nodes, secrets, unfinished retrieves) is left
-    out, and so is what a file named .dfsignore excludes in its folder, in the syntax of .gitignore.
+    The command returns when every file is durable on enough nodes. With -r, files that are already stored with the same
+    content are skipped, so you can repeat the command after an interruption. Unreadable files are reported and the rest
+    are stored; the exit code is then not 0. Files that belong to dfs itself (nodes, secrets, unfinished downloads) are
+    skipped. A .dfsignore file, in the syntax of .gitignore, excludes files in its directory.
 
     Example: dfs-core store -r ~/Pictures
     """
     if excluded != Excluded() and not recursive:
-        raise click.UsageError("--exclude, --include and --exclude-caches are for folders: add -r")
+        raise click.UsageError("--exclude, --include and --exclude-caches only apply to directories: add -r")
     if key and prefix:
         raise click.UsageError("--key and --prefix cannot be combined: --key is the whole key")
     if key and len(paths) > 1:
@@ -106,7 +107,7 @@ def store(
     options = StoreOptions(key, prefix, recursive, min_copies or 0, as_json, links == "keep", excluded)
     for path in paths if queue else ():
         if path != STDIN and not os.path.lexists(path):
-            raise FileUnusable(path, "no such file or folder")
+            raise FileUnusable(path, "no such file or directory")
     if STDIN in paths:
         if queue:
             raise click.UsageError("'-' (standard input) cannot be queued: store a file")
@@ -124,7 +125,7 @@ async def _store_stdin(client: Client, options: StoreOptions) -> int:
 
 
 async def _read_stdin() -> AsyncIterator[bytes]:
-    """Read standard input in blocks. A pipe is awaited in the event loop, so that Ctrl-C works at once."""
+    """Yield standard input in blocks. A pipe is awaited in the event loop, so that Ctrl-C takes effect immediately."""
     descriptor = sys.stdin.fileno()
     waits = not stat.S_ISREG(os.fstat(descriptor).st_mode)
     while True:
@@ -169,7 +170,7 @@ async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptio
     check_distinct(roots)
     use_one_heap()
     with ProgressBar("storing") as report.bar:
-        counting = asyncio.create_task(_count(roots, report.bar, options.excluded)) if report.bar.watched else None
+        counting = asyncio.create_task(_set_total(roots, report.bar, options.excluded)) if report.bar.watched else None
         try:
             await store_roots(
                 client,
@@ -184,22 +185,22 @@ async def _store_paths(client: Client, paths: Sequence[str], options: StoreOptio
                 counting.cancel()
                 with contextlib.suppress(asyncio.CancelledError):
                     await counting
-    report.sum_up(roots)
+    report.print_summary(roots)
     return exit_code_of_all(report.errors)
 
 
-async def _count(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
-    """Count the files and bytes while storing, for the remaining time."""
+async def _set_total(roots: Sequence[Root], bar: ProgressBar, excluded: Excluded) -> None:
+    """Add up the sizes of all files in a thread during the upload, so that the bar can show the remaining time."""
     bar.set_total(await asyncio.to_thread(_bytes_of, roots, excluded))
 
 
 def _bytes_of(roots: Sequence[Root], excluded: Excluded) -> int:
-    how = Walked(excluded=excluded)
-    return sum(item.facts.st_size for root in roots for item in walk(root, how) if isinstance(item, Found))
+    walk_options = Walked(excluded=excluded)
+    return sum(item.facts.st_size for root in roots for item in walk(root, walk_options) if isinstance(item, Found))
 
 
 class StoreReport(Report):
-    """Reports failures and single files at once, and folders as a sum."""
+    """Progress reporter of `store`: prints failures and single files immediately, and a summary for directories."""
 
     def __init__(self, options: StoreOptions) -> None:
         super().__init__("storing")
@@ -223,11 +224,11 @@ class StoreReport(Report):
     def left_out(self, path: str) -> None:
         self._left_out.append(path)
 
-    def sum_up(self, roots: Sequence[Root]) -> None:
-        """Print the sums for folders."""
+    def print_summary(self, roots: Sequence[Root]) -> None:
+        """Print the totals of a recursive upload, and mention skipped files that belong to dfs itself."""
         if self._left_out:
             more = f" and {len(self._left_out) - 1} more" if len(self._left_out) > 1 else ""
-            say(f"left out because it belongs to dfs itself: {self._left_out[0]}{more}")
+            say(f"skipped because it belongs to dfs itself: {self._left_out[0]}{more}")
         if self._options.as_json or not self._options.recursive or not roots:
             return
         keys = ", ".join(printable(root.key) for root in roots)

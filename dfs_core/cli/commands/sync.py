@@ -1,4 +1,4 @@
-"""`dfs-core sync`: a folder and a key folder become the same, once or as long as the command runs."""
+"""`dfs-core sync`: sync a local folder with a folder in the cluster, once or continuously (--watch)."""
 
 from __future__ import annotations
 
@@ -40,20 +40,20 @@ from dfs_core.client.summary_text import SYNCHRONISED
 from dfs_core.errors import Unconfirmed
 from dfs_core.util.format import counted, escaped, format_size
 
-_AGAIN_S = 3600.0  # until --watch repeats a problem
+_REPEAT_PROBLEM_S = 3600.0  # with --watch, the same problem is reported at most this often
 
 
 @click.command()
 @click.argument("folder", metavar="FOLDER", type=PATH)
 @click.argument("key", metavar="KEY", type=KEY)
 @click.option("--down", is_flag=True, help="Copy from KEY to FOLDER, not the other way round.")
-@click.option("--both", is_flag=True, help="Copy what was changed on either side to the other.")
-@click.option("--delete", is_flag=True, help="Also remove what the other side no longer has.")
+@click.option("--both", is_flag=True, help="Copy changes in both directions.")
+@click.option("--delete", is_flag=True, help="Also remove files that the other side no longer has.")
 @click.option("--dry-run", is_flag=True, help="Only list what would be done.")
-@click.option("--watch", is_flag=True, help="Continue with every change until Ctrl-C.")
-@click.option("--checksum", is_flag=True, help="Read all files, also those that did not change.")
-@click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if more files would be removed at once.")
-@click.option("--yes", is_flag=True, help="Go on where the command would ask.")
+@click.option("--watch", is_flag=True, help="Keep running and sync each change, until Ctrl-C.")
+@click.option("--checksum", is_flag=True, help="Read all files, even those that seem unchanged.")
+@click.option("--max-delete", metavar="N", type=WholeNumber(0), help="Stop if a run would remove more than N files.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @links_option()
 @exclude_options
 @queue_option
@@ -76,22 +76,23 @@ def sync(
     as_json: bool,
     where: Where,
 ) -> int:
-    """Copy what is missing or was changed in FOLDER to the folder KEY of the store.
+    """Copy new and changed files from the local FOLDER to the folder KEY in the cluster.
 
-    With --down, it copies from KEY to FOLDER. With --both, each side gets the changes of the other one since the last
-    run. A file is read if it may have changed since then, also if its size and date are the same. Renamed files
-    are renamed on the other side, too, and not sent again.
+    With --down, files are copied from KEY to FOLDER. With --both, each side gets the changes that the other side has
+    made since the last run. A file is read if it may have changed since then, even if its size and modification time
+    are the same. Renamed files are also renamed on the other side, not sent again.
 
-    Nothing is removed without --delete. Removed keys can be restored ('dfs-core restore -r'). A file on disk is only
-    deleted or replaced if its content is in the history of its key. Otherwise it is kept, as NAME.conflict-… where
-    another version gets its name. So is one of two versions that were changed on both sides.
+    Nothing is removed without --delete. Removed keys can be restored ('dfs-core restore -r'). A local file is only
+    deleted or replaced if its content is in the history of its key. Otherwise it is kept, and renamed to
+    NAME.conflict-… if another version takes its name. If a file was changed on both sides, one version is renamed in
+    the same way.
 
-    If nearly everything would be removed at once, the command does everything else and asks before it removes
-    anything. Where a disk that was mounted at the last run is missing, it changes nothing and asks. Without a terminal
-    it ends with exit code 16, and --yes goes on.
+    If a run would remove nearly everything, it makes all other changes first and asks before it removes anything. If a
+    disk that was mounted during the last run is missing, it asks before it changes anything. Without a terminal, it
+    exits with code 16 instead of asking; add --yes to proceed.
 
-    Excluded files and their keys are neither copied nor removed, on both sides; a file named .dfsignore excludes
-    files in its folder, too. After an interruption, repeat the command.
+    Excluded files and their keys are neither copied nor removed on either side. A .dfsignore file also excludes files
+    in its directory. After an interruption, repeat the command.
 
     Example: dfs-core sync ~/Pictures Pictures --delete
     """
@@ -104,51 +105,54 @@ def sync(
     confirmed = (sys.maxsize if max_delete is None else max_delete) if yes else 0
     options = SyncOptions(policy, excluded, dry_run, confirmed, max_delete)
     report = SyncReport(key.rstrip("/"), options, as_json=as_json, watch=watch)
-    place = str(folder.absolute())
+    path = str(folder.absolute())
 
     async def run(client: Client, options: SyncOptions = options) -> int:
         synchroniser = Synchroniser(client, folder, key, options, report)
         if watch:
-            await _watch(synchroniser, place, report)
+            await _watch(synchroniser, path, report)
         return await _once(synchroniser, report)
 
     try:
         return with_client(where, run, fast=watch)
-    except Unconfirmed as doubt:
-        if not _may_go_on(doubt):
-            report.sum_up()
-            return exit_code_of(doubt)
-        return with_client(where, partial(run, options=options._replace(confirmed=doubt.count)), fast=watch)
+    except Unconfirmed as error:
+        if not _confirm_to_continue(error):
+            report.print_summary()
+            return exit_code_of(error)
+        return with_client(where, partial(run, options=options._replace(confirmed=error.count)), fast=watch)
 
 
 async def _once(sync: Synchroniser, report: SyncReport) -> int:
     try:
-        with ProgressBar(f"synchronising {escaped(report.key)}") as report.bar:
+        with ProgressBar(f"syncing {escaped(report.key)}") as report.bar:
             await sync.run()
     finally:
         report.done = sync.compared
-    report.sum_up()
+    report.print_summary()
     return exit_code_of_all(report.errors)
 
 
-def _may_go_on(doubt: Unconfirmed) -> bool:
-    """Ask on a terminal whether so many files may be removed."""
-    say(str(doubt))
+def _confirm_to_continue(error: Unconfirmed) -> bool:
+    """Print why the sync stopped, and return whether the user confirms. Returns False if there is no terminal."""
+    say(str(error))
     may_ask = sys.stdin.isatty() and sys.stderr.isatty()
-    return may_ask and confirmed(f"{doubt.wish[:1].upper() + doubt.wish[1:]}?")
+    return may_ask and confirmed(f"{error.wish[:1].upper() + error.wish[1:]}?")
 
 
 async def _watch(sync: Synchroniser, path: str, report: SyncReport) -> NoReturn:
-    """Synchronise until cancelled. The node lists the folder with its last change and problem, for the dashboard."""
+    """Sync continuously until cancelled.
+
+    The folder is registered with the node, so that the dashboard can show its last change and its current problem.
+    """
     folder = WatchedFolder(path, sync.root.key, sync.options.policy.leads.value, _now_ms())
-    announcement = FolderAnnouncement(sync.client, folder)
-    report.folder, report.news = sync.root.path, announcement.tell
-    announcing = asyncio.create_task(announcement.run())
+    registration = FolderAnnouncement(sync.client, folder)
+    report.folder, report.publish = sync.root.path, registration.tell
+    registering = asyncio.create_task(registration.run())
     try:
         await keep_synchronised(sync, report.compared)
     finally:
-        announcing.cancel()
-        await asyncio.gather(announcing, return_exceptions=True)
+        registering.cancel()
+        await asyncio.gather(registering, return_exceptions=True)
 
 
 def _now_ms() -> int:
@@ -156,35 +160,38 @@ def _now_ms() -> int:
 
 
 class SyncReport(Report):
-    """Reports failures and conflicts at once, other files as a sum; with --dry-run, --watch and --json each file."""
+    """Progress reporter of `sync`: prints failures and conflicts immediately, and a summary at the end.
+
+    With --dry-run, --watch or --json, it prints every changed file.
+    """
 
     def __init__(self, key: str, options: SyncOptions, *, as_json: bool, watch: bool) -> None:
         self.key = key
-        super().__init__("synchronising")
-        self.done: Compared | None = None  # the last comparison; None: nothing was changed
+        super().__init__("syncing")
+        self.done: Compared | None = None  # result of the last comparison; None if none has finished
         self._dry_run, self._as_json = options.dry_run, as_json
-        self._each = (watch or options.dry_run) and not as_json
+        self._print_each = (watch or options.dry_run) and not as_json
         self._watch = watch
         self._counts, self._bytes = Counter[str](), Counter[str]()
         self._sent = 0
-        self._silent_until: dict[str, float] = {}  # problems that were reported, while watching
-        self.folder = ""  # while it is watched
-        self.news: Callable[..., None] = lambda **_: None  # is told changed fields of `WatchedFolder`
+        self._silent_until: dict[str, float] = {}  # with --watch: problem → when to report it again
+        self.folder = ""  # the folder's path; set only with --watch
+        self.publish: Callable[..., None] = lambda **_: None  # receives changed fields of `WatchedFolder`
 
     def synced(self, done: Synced, sent: int) -> None:
-        if is_folder_key(done.key):  # an empty folder, or permissions of one: only files are listed and counted
+        if is_folder_key(done.key):  # an empty folder or a folder's permissions; only files are listed and counted
             return
-        self.news(changed=done.key, changed_ms=_now_ms())
+        self.publish(changed=done.key, changed_ms=_now_ms())
         self._counts[done.act] += 1
         self._bytes[done.act] += done.size
         self._sent += sent
         if self._as_json:
             out_json(done)
-        elif self._each:
+        elif self._print_each:
             out(self._line(done))
         elif done.act == "conflict":
-            say(f"{done.path}: another version is stored; this one is now {done.other}")
-        if self._watch:  # into a log, lines would wait for some KiB of others
+            say(f"{done.path}: conflicts with the stored version; the local file was renamed to {done.other}")
+        if self._watch:  # when redirected to a log, output would otherwise sit in the buffer
             sys.stdout.flush()
 
     def _line(self, done: Synced) -> str:
@@ -192,36 +199,36 @@ class SyncReport(Report):
         name = done.path if done.act in ("retrieve", "delete", "touch", "conflict") else done.key
         if done.act == "rename":
             name = f"{done.other} to {done.key if done.other.startswith(f'{self.key}/') else done.path}"
-        kept = f": this one as {done.other}" if done.act == "conflict" else ""
+        kept = f": the local one as {done.other}" if done.act == "conflict" else ""
         return (
             f"{'would ' if self._dry_run else ''}{words} {printable(name)} ({format_size(done.size)}){printable(kept)}"
         )
 
     def failed(self, problem: Problem) -> None:
         self.errors.append(problem.error)
-        self.news(problem=problem.text)
+        self.publish(problem=problem.text)
         now = time.monotonic()
         if not self._watch or now >= self._silent_until.get(problem.text, 0.0):
-            self._silent_until[problem.text] = now + _AGAIN_S
+            self._silent_until[problem.text] = now + _REPEAT_PROBLEM_S
             say(problem.text)
 
     def noted(self, path: str, text: str) -> None:
         if path == self.folder:
-            self.news(problem=text)
+            self.publish(problem=text)
         say(text)
 
     def begins(self, total: int) -> None:
         self.bar.set_total(total)
 
-    def sum_up(self) -> None:
-        """Print the sums."""
-        seen = self.done
-        if seen is None:
+    def print_summary(self) -> None:
+        """Print the totals of the sync run."""
+        result = self.done
+        if result is None:
             return
-        if seen.left_out:
-            more = f" and {len(seen.left_out) - 1} more" if len(seen.left_out) > 1 else ""
-            say(f"left out because it belongs to dfs itself: {seen.left_out[0]}{more}")
-        if seen.stale:
+        if result.left_out:
+            more = f" and {len(result.left_out) - 1} more" if len(result.left_out) > 1 else ""
+            say(f"skipped because it belongs to dfs itself: {result.left_out[0]}{more}")
+        if result.stale:
             say(STALE)
         if self._as_json:
             return
@@ -229,18 +236,18 @@ class SyncReport(Report):
             say(f"{counted(self._counts.total(), 'change')} would be made; nothing was changed")
             return
         parts = []
-        for act, words in SYNCHRONISED.items():
-            if count := self._counts[act]:
-                size = f", {format_size(self._bytes[act])}" if act in ("store", "retrieve") else ""
-                sent = f", {format_size(self._sent)} sent" if act == "store" else ""
+        for action, words in SYNCHRONISED.items():
+            if count := self._counts[action]:
+                size = f", {format_size(self._bytes[action])}" if action in ("store", "retrieve") else ""
+                sent = f", {format_size(self._sent)} sent" if action == "store" else ""
                 parts.append(f"{words[0]} {counted(count, 'file')}{size}{sent}")
-        parts.append(f"{counted(seen.same, 'file')} unchanged")
+        parts.append(f"{counted(result.same, 'file')} unchanged")
         if self.errors:
-            parts.append(f"{counted(len(self.errors), 'file')} not synchronised")
+            parts.append(f"{counted(len(self.errors), 'file')} not synced")
         out(f"{printable(self.key)}: {'; '.join(parts)}")
 
     def compared(self) -> None:
-        """One run of --watch has ended."""
+        """Reset the errors after a pass of --watch. If the pass had none, clear the problem shown in the dashboard."""
         if not self.errors:
-            self.news(problem="")
+            self.publish(problem="")
         self.errors.clear()

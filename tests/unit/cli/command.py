@@ -1,4 +1,4 @@
-"""The command line, run in this process."""
+"""Helpers that run `dfs-core` commands in the test process and capture their output."""
 
 import io
 import sys
@@ -18,7 +18,7 @@ class Ended(NamedTuple):
 
 
 class Stream(io.TextIOWrapper):
-    """A standard stream in memory that pretends to be a terminal on request."""
+    """An in-memory standard stream that can pretend to be a terminal."""
 
     def __init__(self, *, terminal: bool) -> None:
         super().__init__(io.BytesIO(), encoding="utf-8", errors="surrogateescape")
@@ -33,7 +33,7 @@ class Stream(io.TextIOWrapper):
 
 
 class Typed(io.StringIO):
-    """What somebody types at a terminal, which shows it."""
+    """Standard input of a simulated terminal, which echoes each line that is read."""
 
     def isatty(self) -> bool:
         return True
@@ -46,7 +46,10 @@ class Typed(io.StringIO):
 
 
 def run(*words: str, terminal: bool = False, watched: bool = False) -> Ended:
-    """`run("ls", "--json")`. With `terminal`, standard output is one, with `watched` standard error."""
+    """Run a command, as in `run("ls", "--json")`.
+
+    `terminal` makes standard output a terminal, and `watched` makes standard error one.
+    """
     out, err = Stream(terminal=terminal), Stream(terminal=watched)
     with patch.object(sys, "stdout", out), patch.object(sys, "stderr", err):
         code = main(words)
@@ -54,7 +57,7 @@ def run(*words: str, terminal: bool = False, watched: bool = False) -> Ended:
 
 
 def session(*words: str, typed: str | None = None) -> tuple[int, str]:
-    """The exit code of a command, and all that it shows to a person who answers its questions with `typed`."""
+    """Run a command with `typed` as the user's input. Return its exit code and its interleaved output."""
     given = io.StringIO() if typed is None else Typed(typed)
     with tempfile.TemporaryFile(buffering=0) as shown:
         out, err = (io.TextIOWrapper(shown, encoding="utf-8", write_through=True) for _ in range(2))

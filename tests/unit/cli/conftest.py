@@ -1,4 +1,4 @@
-"""Commands in this process, with a node or without one."""
+"""Fixtures that run commands in the test process, with or without a node."""
 
 import asyncio
 

@@ -1,10 +1,10 @@
-"""What commands print, as a person reads it: `transcripts/*.txt`.
+"""Regenerate `transcripts/*.txt`, which record the output of commands as a user sees it.
 
-`python -m tests.unit.cli.make_transcripts` runs their commands again and writes what they print now. To test something,
-add its command to one of these files and run this. Look at the difference before you keep it.
+`python -m tests.unit.cli.make_transcripts` reruns the commands in these files and writes their current output. To test
+a command, add it to one of the files and run this. Review the diff before you commit it.
 
-Each file has a node, a folder and a shell of its own. Lines that begin with "$" are run; "# types: y" behind a command
-answers its question. A number in brackets is the exit code. "# While …" names one of the `states`: the node reports it
+Each file has its own node, working directory and shell. Lines that begin with "$" are run; "# types: y" after a command
+answers its prompt. A number in brackets is the exit code. "# While …" names one of the `states`, which the node reports
 until the next line that begins with "#". Times, ports and secrets are masked.
 """
 
@@ -85,7 +85,7 @@ async def _printed(command: str, place: Path) -> list[str]:
     return [*shown.splitlines(), *([f"[{code}]"] if code else [])]
 
 
-async def written_anew(path: Path) -> str:
+async def regenerate(path: Path) -> str:
     with tempfile.TemporaryDirectory() as folder:
         async with surroundings(Path(folder)) as world:
             return await transcript(path.read_text(encoding="utf-8"), world)
@@ -93,4 +93,4 @@ async def written_anew(path: Path) -> str:
 
 if __name__ == "__main__":
     for path in sorted(FOLDER.glob("*.txt")):
-        path.write_text(asyncio.run(written_anew(path)), encoding="utf-8")
+        path.write_text(asyncio.run(regenerate(path)), encoding="utf-8")

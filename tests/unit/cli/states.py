@@ -1,10 +1,10 @@
-"""What nodes answer in states that one healthy node does not reach. Transcripts name them by "# While …"."""
+"""Canned responses for cluster states that one healthy node cannot reach. Transcripts select them with "# While …"."""
 
 from typing import Any
 
 from msgspec.structs import replace
 
-from dfs_core.encoding import admin_messages as upkeep
+from dfs_core.encoding import admin_messages as admin
 from dfs_core.encoding import control_messages as control
 from dfs_core.encoding import space_messages as space
 from dfs_core.encoding.message import Done, Message
@@ -26,15 +26,15 @@ async def well(world):
     friend = replace(attic, node=FRIEND, name="friend", role="full", voter=True, via=HOME)
     kept = {"chunks": 64, "bytes": 64 * MIB, "placed_bytes": 64 * MIB, "held_chunks": 64}
     nodes = [
-        upkeep.LayoutNode(HOME, "full", "", 1 << 30, "joined", True, name="home", **kept),
-        upkeep.LayoutNode(ATTIC, "vault", "roof", 1 << 30, "joined", True, name="attic", witness=True, **kept),
-        upkeep.LayoutNode(FRIEND, "full", "", 1 << 30, "joined", True, name="friend", away_s=3 * DAY_S, **kept),
+        admin.LayoutNode(HOME, "full", "", 1 << 30, "joined", True, name="home", **kept),
+        admin.LayoutNode(ATTIC, "vault", "roof", 1 << 30, "joined", True, name="attic", witness=True, **kept),
+        admin.LayoutNode(FRIEND, "full", "", 1 << 30, "joined", True, name="friend", away_s=3 * DAY_S, **kept),
     ]
-    preview = upkeep.LayoutPreviewed(
-        7, 3, 3, 64, 64 * MIB, 1 << 30, 960 * MIB, 64, 0, [upkeep.NodeBytes(ATTIC, 64 * MIB, 0)], False, storing_after=2
+    preview = admin.LayoutPreviewed(
+        7, 3, 3, 64, 64 * MIB, 1 << 30, 960 * MIB, 64, 0, [admin.NodeBytes(ATTIC, 64 * MIB, 0)], False, storing_after=2
     )
 
-    def ban(request: upkeep.BanPeer) -> Done:
+    def ban(request: admin.BanPeer) -> Done:
         answers[control.ListPeers] = control.PeersListed([here, replace(attic, banned_s=request.for_s), friend])
         return Done()
 
@@ -48,12 +48,12 @@ async def well(world):
             reasons=[],
         ),
         control.ListPeers: control.PeersListed([here, attic, friend]),
-        upkeep.GetLayout: upkeep.LayoutFound(7, 3, nodes, 1 << 30, 64 * MIB, False),
-        upkeep.PreviewLayout: preview,
+        admin.GetLayout: admin.LayoutFound(7, 3, nodes, 1 << 30, 64 * MIB, False),
+        admin.PreviewLayout: preview,
         space.ListCopies: space.CopiesListed([space.FolderCopies("photos", 3, False, 9, 64 * MIB, 192 * MIB)]),
-        upkeep.ChangeLayout: Done(),
+        admin.ChangeLayout: Done(),
         control.RemoveMember: Done(),
-        upkeep.BanPeer: ban,
+        admin.BanPeer: ban,
     }  # fmt: skip
     return answers
 
@@ -65,11 +65,11 @@ async def trouble(world):
     why = "192.168.1.6:7420: it said goodbye: refused: its folder was copied or put back from a backup"
     gone = replace(attic, liveness="down", seen_s=500.0, error=why, unheard_by=[FRIEND], banned_s=300.0)
     repair = control.Repair(45, 15, 15 * MIB, 5.0 * MIB, 3.0)
-    report = upkeep.HealthReport(
+    report = admin.HealthReport(
         state="DEGRADED", chunks=64, bytes=64 * MIB, copies_found=[0, 0, 45, 19], under_chunks=45, repair=repair,
         under_bytes=45 * MIB, absent_chunks=1, surplus_copies=2,
     )  # fmt: skip
-    resync = upkeep.WorkerStatus(
+    resync = admin.WorkerStatus(
         "resync", "busy", True, 0.5, 12_345, 7200.0, 67, 1 << 26, 2.5, 3.0 * MIB, "disk full", 61.0
     )
     scrub = replace(resync, name="scrub", state="idle", paused=False, last_error="")
@@ -81,28 +81,28 @@ async def trouble(world):
             durability="relaxed", damaged=2, gaps=["friend does not hear attic"], repair=repair,
         ),
         control.ListPeers: control.PeersListed([here, gone, friend]),
-        upkeep.GetHealth: upkeep.HealthFound(report, "DEGRADED", ["45 chunks have 2 of 3 copies"], 4.0),
-        upkeep.ListItems: upkeep.ItemsListed([upkeep.HealthItem("photos/a.jpg", 3, 4 * MIB, 4, 2, 1)], "", 0, 3),
-        upkeep.GetWorkers: upkeep.WorkersListed([resync, scrub]),
-        upkeep.GetScrub: upkeep.ScrubStatus(5, 10, 1, 0, 60.0, 30 * DAY_S, True, False, 1, 9, 2),
-        upkeep.StartScrub: upkeep.ScrubStatus(5, 10, 1, 0, 60.0, 30 * DAY_S, True, True, 0, 9, 2),
-        upkeep.StartRepair: upkeep.RepairStarted([HOME, FRIEND], [ATTIC], [resync]),
-        upkeep.VerifyKey: upkeep.KeyVerified("photos/a.jpg", 1, 4, 5, 1, 2, 4, 1),
+        admin.GetHealth: admin.HealthFound(report, "DEGRADED", ["45 chunks have 2 of 3 copies"], 4.0),
+        admin.ListItems: admin.ItemsListed([admin.HealthItem("photos/a.jpg", 3, 4 * MIB, 4, 2, 1)], "", 0, 3),
+        admin.GetWorkers: admin.WorkersListed([resync, scrub]),
+        admin.GetScrub: admin.ScrubStatus(5, 10, 1, 0, 60.0, 30 * DAY_S, True, False, 1, 9, 2),
+        admin.StartScrub: admin.ScrubStatus(5, 10, 1, 0, 60.0, 30 * DAY_S, True, True, 0, 9, 2),
+        admin.StartRepair: admin.RepairStarted([HOME, FRIEND], [ATTIC], [resync]),
+        admin.VerifyKey: admin.KeyVerified("photos/a.jpg", 1, 4, 5, 1, 2, 4, 1),
         control.CollectNow: control.CollectReported(2, 2048, pending, "a majority was forced"),
-        upkeep.PreviewLayout: replace(answers[upkeep.PreviewLayout], copies_after=2, at_risk_chunks=0, **refused),
-        upkeep.GetSnapshots: upkeep.SnapshotsListed([upkeep.SnapshotEntry(1, 9, 1, 69_632, 3600.0, 2)], 3, True),
-        upkeep.RotateSecret: upkeep.SecretRotated(2, [HOME, FRIEND], [ATTIC]),
+        admin.PreviewLayout: replace(answers[admin.PreviewLayout], copies_after=2, at_risk_chunks=0, **refused),
+        admin.GetSnapshots: admin.SnapshotsListed([admin.SnapshotEntry(1, 9, 1, 69_632, 3600.0, 2)], 3, True),
+        admin.RotateSecret: admin.SecretRotated(2, [HOME, FRIEND], [ATTIC]),
     }  # fmt: skip
 
 
 async def losses(world):
     """Of two versions, the second one is the current one."""
-    report = upkeep.HealthReport(state="LOST", lost_chunks=3)
-    items = [upkeep.HealthItem("photos/a.jpg", 3, 9, 4, 2, 0, 1), upkeep.HealthItem("photos/a.jpg", 5, 9, 4, 2, 0, 2)]
+    report = admin.HealthReport(state="LOST", lost_chunks=3)
+    items = [admin.HealthItem("photos/a.jpg", 3, 9, 4, 2, 0, 1), admin.HealthItem("photos/a.jpg", 5, 9, 4, 2, 0, 2)]
     return {
-        upkeep.GetHealth: upkeep.HealthFound(report, "LOST", ["3 chunks are lost"], 4.0),
-        upkeep.ListItems: upkeep.ItemsListed([*items, upkeep.HealthItem("tea.txt", 6, 9, 1, 1, 1)], "", 0, 3),
-        upkeep.GiveUpVersions: upkeep.VersionsGivenUp("photos/a.jpg", [3]),
+        admin.GetHealth: admin.HealthFound(report, "LOST", ["3 chunks are lost"], 4.0),
+        admin.ListItems: admin.ItemsListed([*items, admin.HealthItem("tea.txt", 6, 9, 1, 1, 1)], "", 0, 3),
+        admin.GiveUpVersions: admin.VersionsGivenUp("photos/a.jpg", [3]),
     }
 
 

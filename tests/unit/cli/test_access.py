@@ -1,4 +1,4 @@
-"""Links to files for people without an access key."""
+"""`dfs-core share`: presigned URLs for people without an access key."""
 
 import time
 from urllib.parse import parse_qsl, urlsplit
@@ -12,7 +12,7 @@ from dfs_core.gateway.signing import SignedRequest, read_claim
 
 @pytest.fixture
 def share(own_at, own_world):
-    """`dfs-core share KEY …` while these endpoints run."""
+    """`dfs-core share KEY …` while these S3 gateways run."""
 
     async def share_it(running, key, *options):
         (own,) = await own_world.client.peers()
@@ -23,7 +23,7 @@ def share(own_at, own_world):
     return share_it
 
 
-async def test_a_link_is_signed_as_browsers_ask_for_it(share, own_world):
+async def test_a_presigned_url_is_signed_as_browsers_request_it(share, own_world):
     ended = await share([], "My Photos #1?/ä b.jpg", "--endpoint", "https://S3.example.org:443/")
     parts = urlsplit(ended.out.strip())
     assert (parts.netloc, parts.path) == ("s3.example.org", "/My%20Photos%20%231%3F/%C3%A4%20b.jpg")
@@ -35,7 +35,7 @@ async def test_a_link_is_signed_as_browsers_ask_for_it(share, own_world):
     assert key.read_only
 
 
-async def test_a_link_leads_to_an_endpoint_that_others_reach(share):
+async def test_a_presigned_url_points_to_a_gateway_that_other_machines_can_reach(share):
     here, anywhere, there = "http://127.0.0.1:1", "https://0.0.0.0:7480", "https://10.0.0.5:7480"
     assert (await share([here, anywhere, there], "b/k")).out.startswith(f"{there}/b/k?")
     assert "works on this machine only" in (await share([here], "b/k")).err

@@ -1,4 +1,4 @@
-"""What transcripts do not show of status, peers, invite, drain and settings: terminals, addresses and progress."""
+"""`status`, `peers`, `invite` and `drain` beyond the transcripts: terminal width, addresses and progress."""
 
 import pytest
 from msgspec.structs import replace
@@ -33,10 +33,10 @@ async def test_a_vault_does_not_report_that_there_are_no_keys_and_no_leader(at, 
     [
         (["203.0.113.7:7420"], [], "on the same network or VPN"),  # an address for documentation leads nowhere
         (["192.168.1.5:7420", "100.101.102.103:7420"], [], "see 'Several homes'"),
-        (["192.168.1.5:7420"], ["10.0.0.1:7420", "9.9.9.9:7420"], "for others, invite them on friend (9.9.9.9:7420)"),
-        (["[fd00::5]:7420"], [], "on the same network or VPN, where [fd00::5]:7420 leads"),
-        (["192.168.1.5:7420", "home.example.net:7420"], [], "let others in at home.example.net:7420\n"),
-        (["[2620:fe::fe]:7420"], [], "not checked from here: whether routers and firewalls let others in at [2620"),
+        (["192.168.1.5:7420"], ["10.0.0.1:7420", "9.9.9.9:7420"], "run 'dfs-core invite' on friend (9.9.9.9:7420)"),
+        (["[fd00::5]:7420"], [], "on the same network or VPN, where [fd00::5]:7420 reaches"),
+        (["192.168.1.5:7420", "home.example.net:7420"], [], "other machines reach home.example.net:7420\n"),
+        (["[2620:fe::fe]:7420"], [], "make sure that routers and firewalls let other machines reach [2620"),
         ([], [], "because this machine has no network"),
     ],
 )
@@ -85,7 +85,7 @@ async def test_drain_reports_each_progress_once_until_the_node_is_empty(at, worl
     assert (ended.code, "attic is empty and can be removed" in ended.out) == (0, True)
     told = [line.split(" chunk")[0].removeprefix("dfs-core: ") for line in ended.err.splitlines()]
     assert told == said
-    assert ended.err.count("3 copies are wanted, but only 2 other nodes can store chunks") == len(said)
+    assert ended.err.count("the target is 3 copies, but only 2 other nodes can store chunks") == len(said)
     assert world.asked(ChangeLayout)[0].changes[0].node == ATTIC
 
 
@@ -106,4 +106,4 @@ def test_drain_progress_shows_rate_and_remaining_time_after_the_first_move():
     assert progress.stuck == ""
     for now in range(4, 60):
         progress.line(80, float(now))
-    assert "'dfs-core health' says why" in progress.stuck
+    assert "'dfs-core health' shows why" in progress.stuck

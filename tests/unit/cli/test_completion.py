@@ -1,4 +1,4 @@
-"""What shells are told while somebody types."""
+"""Shell completion: parsing a partial command line, and the candidates that are offered."""
 
 import asyncio
 import shlex
@@ -37,13 +37,13 @@ def tab(monkeypatch, world):
     """`await tab("ls a", "bash")`: the answer for this line."""
 
     async def press(line: str, shell: str = "bash") -> list[str]:
-        verb, _, rest = line.partition(" ")
-        there = f"dfs-core {verb} --control {world.control} {rest}"
+        name, _, rest = line.partition(" ")
+        there = f"dfs-core {name} --control {world.control} {rest}"
         out = Stream(terminal=False)
         with monkeypatch.context() as patch:
             patch.setattr(sys, "stdout", out)
             patch.setenv("_DFS_CORE_COMPLETE", shell)
-            patch.setenv("_DFS_CORE_LINE", there if rest or line.endswith(" ") else f"dfs-core {verb}")
+            patch.setenv("_DFS_CORE_LINE", there if rest or line.endswith(" ") else f"dfs-core {name}")
             patch.setenv("_DFS_CORE_BREAKS", ":=" if shell == "bash" else "")
             assert await asyncio.to_thread(main) == 0
         return out.text().splitlines()
@@ -51,7 +51,7 @@ def tab(monkeypatch, world):
     return press
 
 
-async def test_keys_are_offered_one_folder_at_a_time_with_the_quoting_that_was_begun(tab, world):
+async def test_keys_are_offered_one_folder_at_a_time_and_match_the_open_quote(tab, world):
     for key in ("letters/2024/may", "letters/my file", "list", "a:b"):
         await world.client.store(key, b"x")
     assert await tab("cat l") == ["part\tletters/", "whole\tlist"]
@@ -66,14 +66,14 @@ async def test_keys_are_offered_one_folder_at_a_time_with_the_quoting_that_was_b
     assert await tab("store --key=li", "zsh") == ["whole\t--key=list"]
 
 
-async def test_nodes_files_verbs_and_options_are_offered(tab, world):
+async def test_nodes_files_commands_and_options_are_offered(tab, world):
     assert await tab("drain ") == [f"whole\t{(await world.client.status()).name}"]
     assert await tab("store ") == ["file\t"]
-    assert "whole\trename\tGive a node another name." in await tab("re")
+    assert "whole\trename\tRename a node." in await tab("re")
     assert any(line.startswith("whole\t--undo\t") for line in await tab("drain --u"))
 
 
-def test_without_a_node_or_with_a_wrong_line_nothing_is_said(monkeypatch, tmp_path, capsys):
+def test_without_a_node_or_with_a_wrong_line_nothing_is_printed(monkeypatch, tmp_path, capsys):
     monkeypatch.setenv("_DFS_CORE_COMPLETE", "bash")
     for line in ("dfs-core cat l", "dfs-core nonsense l", f"dfs-core cat --control {tmp_path}/none l"):
         monkeypatch.setenv("_DFS_CORE_LINE", line)

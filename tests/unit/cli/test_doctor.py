@@ -1,4 +1,4 @@
-"""What the doctor says about the other nodes, and its exit code."""
+"""`dfs-core doctor`: its findings about other nodes and this machine, and its exit code."""
 
 import json
 
@@ -20,13 +20,13 @@ def nas(**facts):
     ("members", "check", "state", "said", "advice"),
     [
         ([ATTIC, nas(error="no route", asked=False)], "links", "wrong", "nas cannot be reached: no route", "start it"),
-        ([ATTIC, nas(error="no route", away_s=3600.0)], "links", "ok", "expected of them: nas", ""),
-        ([ATTIC, nas(ahead_ms=-90_000)], "clock", "wrong", "that of nas is 1 min behind", "time server"),
-        ([replace(ATTIC, ahead_ms=60_000), nas(ahead_ms=60_100)], "clock", "wrong", "that of home is 1 min behind", ""),
-        ([ATTIC, nas(no_way_back="refused")], "port", "note", "nas cannot dial this node", "firewall"),
-        # if the provider changes this address at night, nobody can tell the other home the new one
+        ([ATTIC, nas(error="no route", away_s=3600.0)], "links", "ok", "that are offline: nas", ""),
+        ([ATTIC, nas(ahead_ms=-90_000)], "clock", "wrong", "clock of nas is 1 min behind", "time server"),
+        ([replace(ATTIC, ahead_ms=60_000), nas(ahead_ms=60_100)], "clock", "wrong", "of home is 1 min behind", ""),
+        ([ATTIC, nas(no_way_back="refused")], "port", "note", "nas cannot open a connection", "firewall"),
+        # if the ISP changes this address overnight, the other site has no way to learn the new one
         ([ATTIC, nas(forwarded="203.0.113.7:7420")], "port", "note", "at 203.0.113.7:7420", "dynamic DNS"),
-        ([ATTIC, nas(often_away=True)], "presence", "note", "often goes", "layout set nas --away"),
+        ([ATTIC, nas(often_away=True)], "presence", "note", "often offline", "layout set nas --away"),
         ([ATTIC, nas(often_away=True, away_s=3600.0)], "presence", "", "", ""),
         ([nas(asked=False)], "links", "ok", "1 other node", ""),  # an older dfs is no fault
         ([nas(asked=False)], "clock", "", "", ""),
@@ -48,7 +48,7 @@ async def examined(at):
     return ended.code, {found["check"]: found for found in map(json.loads, ended.out.splitlines())}
 
 
-async def test_small_clusters_are_told_how_many_copies_and_voters_they_need(at, world):
+async def test_small_clusters_get_advice_on_copies_and_voters(at, world):
     world.answers[ExamineCluster] = ClusterExamined([ATTIC])
     status = await world.client.status()
     two = [replace(status.peers[0], node=letter * 64, role="full", capacity=1) for letter in "ab"]
@@ -66,7 +66,7 @@ async def test_small_clusters_are_told_how_many_copies_and_voters_they_need(at, 
     assert await advice("votes", *two, replace(vault, voter=True)) == ""
 
 
-async def test_people_see_what_to_do_below_each_problem(at, world):
+async def test_advice_is_printed_below_each_problem(at, world):
     world.answers[ExamineCluster] = ClusterExamined([nas(error="no route")])
     ended = await at("doctor")
     assert ended.code == 1
@@ -74,11 +74,11 @@ async def test_people_see_what_to_do_below_each_problem(at, world):
     (place,) = [number for number, line in enumerate(lines) if "nas cannot be reached" in line]
     assert lines[place].startswith("WRONG") and "→ start it" in lines[place + 1]
     (place,) = [number for number, line in enumerate(lines) if "recovery sheet" in line]
-    assert lines[place].startswith("WRONG"), "nobody has confirmed it"
+    assert lines[place].startswith("WRONG"), "it has not been confirmed"
 
 
 def test_a_machine_is_examined_although_its_node_is_off(run, tmp_path):
     init(tmp_path / "node", capacity=2**30)
     ended = run("doctor", "--data-dir", str(tmp_path / "node"))
     assert ended.code == 1
-    assert "it is not running" in ended.out and "file system" in ended.out and "is free" in ended.out
+    assert "the node is not running" in ended.out and "file system" in ended.out and "is free" in ended.out

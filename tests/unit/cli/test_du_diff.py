@@ -1,4 +1,4 @@
-"""Whole folders: differences between two moments, the way back to one of them, and totals."""
+"""Whole folders: differences between two points in time, restoring an earlier one, and totals."""
 
 import asyncio
 import json
@@ -8,7 +8,7 @@ from blake3 import blake3
 
 
 async def now() -> str:
-    """A moment that is later than all that was stored, and earlier than all that follows."""
+    """Return a timestamp that is after all earlier uploads and before all later ones."""
     await asyncio.sleep(0.002)
     moment = datetime.now().astimezone().isoformat()
     await asyncio.sleep(0.002)
@@ -69,7 +69,7 @@ async def test_what_changed_in_a_folder_is_listed_retrieved_and_undone(at, world
 
     planned = await ok("restore", "-r", "site", "--at", before, "--dry-run")
     assert [line.partition(":")[0] for line in planned.splitlines()] == ["site/gone", "site/index", "site/old"]
-    assert "restored 3 keys below site/\nleft 3 newer keys" in await ok("restore", "-r", "site", "--at", before)
+    assert "restored 3 keys below site/\nkept 3 newer keys" in await ok("restore", "-r", "site", "--at", before)
     await ok("restore", "-r", "site", "--at", before, "--delete")
     assert await ok("ls", "site/") == await ok("ls", "site/", "--at", before)
     assert await ok("diff", "site", "--from", before) == ""

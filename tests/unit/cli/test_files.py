@@ -1,4 +1,4 @@
-"""What transcripts do not show of store, retrieve and cat: standard streams, links, refusals and progress."""
+"""`store`, `retrieve` and `cat` beyond the transcripts: standard streams, symlinks, errors and progress."""
 
 import asyncio
 import os
@@ -74,13 +74,13 @@ async def printed(home, client, *words, pipe="cat"):
     return done.returncode, done.stdout, done.stderr
 
 
-@pytest.mark.parametrize("verb", ["cat", "ls"])
-async def test_a_closed_pipe_ends_a_command_quietly(at, world, tmp_path, verb):
-    """After more than a pipe takes."""
+@pytest.mark.parametrize("name", ["cat", "ls"])
+async def test_a_closed_pipe_ends_a_command_quietly(at, world, tmp_path, name):
+    """The output is larger than the pipe's buffer."""
     line = b"0" * 999
-    if verb == "ls":
+    if name == "ls":
         await asyncio.gather(*(world.client.store(f"{number:0999}", b"") for number in range(200)))
     else:
         await world.client.store("k", (line + b"\n") * 3_000)
-    words = ("cat", "k") if verb == "cat" else ("ls",)
+    words = ("cat", "k") if name == "cat" else ("ls",)
     assert await printed(tmp_path, world.client, *words, pipe="head -n 1") == (141, line + b"\n", b"")

@@ -24,7 +24,7 @@ def import_from(at, monkeypatch):
     return run
 
 
-async def test_a_repeated_import_copies_what_was_changed_there_and_not_here(import_from, world):
+async def test_reimport_copies_source_changes_and_keeps_local_changes(import_from, world):
     here = world.client
     with serving() as there:
         for key in ("same", "changed there", "changed here", "deleted", "replaced by another"):
@@ -72,7 +72,7 @@ async def test_folders_that_a_console_has_created_are_imported_once(import_from,
     assert names == {"f/2024/\u201bfolder", "f/empty", "f/x"}, "f/\u201bfolder has the settings of the bucket f"
 
 
-async def test_what_cannot_come_is_named_before_anything_is_copied(import_from, world):
+async def test_unsupported_items_are_listed_before_anything_is_copied(import_from, world):
     with serving() as service:
         service.objects.update({"a//b": b"", "tab\tx": b"", **{f"old/{number}": b"x" for number in range(3)}})
         service.archived = "old/"
@@ -82,7 +82,7 @@ async def test_what_cannot_come_is_named_before_anything_is_copied(import_from, 
 
 
 async def test_the_service_is_asked_for_the_region_of_the_bucket(import_from):
-    """Amazon refuses requests that are signed for another one."""
+    """Amazon refuses requests that are signed for another region."""
     asked: list[str] = []
 
     def note(request):

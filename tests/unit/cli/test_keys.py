@@ -1,4 +1,4 @@
-"""What transcripts do not show of ls, find, history, mv and restore: terminals, pages, moments, older nodes."""
+"""`ls`, `find`, `history`, `mv` and `restore` beyond the transcripts: terminals, paging, --at and older nodes."""
 
 import json
 import re
@@ -62,7 +62,7 @@ async def test_listings_of_several_pages_are_read_to_their_end_and_marked_once_i
     assert (ended.code, ended.err) == (0, f"dfs-core: {STALE}\n")
 
 
-async def test_an_older_node_does_not_pass_the_present_off_as_the_past(at, world, monkeypatch):
+async def test_at_is_refused_if_an_older_node_would_ignore_it(at, world, monkeypatch):
     monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 2)
     await store(world, "a/new")
     for words in (("ls",), ("ls", "-l"), ("retrieve", "-r", "a")):
@@ -82,7 +82,7 @@ async def test_a_move_succeeds_although_the_node_is_lost_right_after_it(at, worl
     assert (ended.code, ended.out) == (0, "moved a to b\n")
 
 
-async def test_a_folder_is_found_however_its_name_is_composed(at, world):
+async def test_a_folder_is_found_in_either_unicode_normal_form(at, world):
     await store(world, "U\u0308ber/d/a")
     assert (await at("du", "\u00dcber")).out.splitlines()[1].split()[:3] == ["1", "B", "1"]
     assert (await at("mv", "-r", "\u00dcber", "new")).code == 0
@@ -107,7 +107,7 @@ async def test_restoring_removals_of_several_days_names_the_option_for_the_lates
     assert (latest.out, latest.err) == ("restored 1 key below d/\n", "")
 
 
-async def test_the_command_that_sync_names_restores_only_what_it_misses(at, world, tmp_path, monkeypatch):
+async def test_the_restore_command_suggested_by_sync_restores_only_the_missing_files(at, world, tmp_path, monkeypatch):
     folder = tmp_path / "tree"
     folder.mkdir()
     for name in ("a", "b", "c"):

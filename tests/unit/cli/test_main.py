@@ -17,7 +17,7 @@ from dfs_core.cli.main import dfs_core_command
 
 
 def commands(group, *words):
-    """Each command and group, with its words. Their options: tests/released/test_names.py."""
+    """Yield every command and group with its words. tests/released/test_names.py checks their options."""
     context = click.Context(group)
     for name in group.list_commands(context):
         found = group.get_command(context, name)
@@ -30,7 +30,7 @@ COMMANDS = dict(commands(dfs_core_command))
 
 
 @pytest.mark.parametrize("words", COMMANDS, ids=" ".join)
-def test_every_verb_and_option_has_a_help_text(run, words):
+def test_every_command_and_option_has_a_help_text(run, words):
     command = COMMANDS[words]
     assert command.help and command.help[0].isupper()
     for param in command.params:
@@ -41,7 +41,7 @@ def test_every_verb_and_option_has_a_help_text(run, words):
 
 
 @pytest.mark.parametrize("group", ["", "local", "recovery"])
-def test_a_group_without_a_verb_shows_its_help_and_fails(run, group):
+def test_a_group_without_a_subcommand_shows_its_help_and_fails(run, group):
     ended = run(*group.split())
     assert (ended.code, ended.out) == (2, "")
     assert ended.err.startswith("Usage: ")
@@ -53,15 +53,15 @@ def test_a_group_without_a_verb_shows_its_help_and_fails(run, group):
     [
         ("ls --bogus", "see 'dfs-core ls --help'"),
         ("stat", "see 'dfs-core stat --help'"),
-        ("retrieve a b", ": a target needs -o"),
+        ("retrieve a b", ": give the output path with -o"),
         ("completion", "Choose from: bash, zsh, fish; see 'dfs-core completion --help'"),
         ("layout set nas --zone", "see 'dfs-core layout set --help'"),
-        ("--data-dir x ls", "options come after the verb"),
+        ("--data-dir x ls", "options come after the command"),
         ("invite --role king", "see 'dfs-core invite --help'"),
     ],
 )
-def test_what_the_parser_refuses_is_one_line_that_names_the_help(run, words, said):
-    """The words of these lines are not ours, so they are in no transcript."""
+def test_a_usage_error_is_one_line_that_points_to_the_help(run, words, said):
+    """These messages come from click, so they are not in a transcript."""
     ended = run(*words.split())
     assert (ended.code, ended.out, ended.err.count("\n"), said in ended.err) == (2, "", 1, True), ended
 
@@ -85,13 +85,20 @@ def loaded_by(*words: str) -> set[str]:
     return set(found.stdout.splitlines())
 
 
-CLIENTS_VERBS = {"ls": (), "stat": ("key",), "cat": ("key",), "store": (__file__,), "retrieve": ("key",), "status": ()}
+CLIENT_COMMANDS = {
+    "ls": (),
+    "stat": ("key",),
+    "cat": ("key",),
+    "store": (__file__,),
+    "retrieve": ("key",),
+    "status": (),
+}
 
 
-@pytest.mark.parametrize("verb", CLIENTS_VERBS)
-def test_a_client_command_imports_only_necessary_modules(verb):
+@pytest.mark.parametrize("name", CLIENT_COMMANDS)
+def test_a_client_command_imports_only_necessary_modules(name):
     """Each of these imports takes longer than everything else in a short command."""
-    loaded = loaded_by(verb, "--control", "/nowhere.sock", *CLIENTS_VERBS[verb])
+    loaded = loaded_by(name, "--control", "/nowhere.sock", *CLIENT_COMMANDS[name])
     assert "dfs_core.transport.link" in loaded, "the command reached the dial"
     unwanted = {"cryptography", "rich", "textual", "sqlite3", "apsw", "dfs_core.server", "dfs_core.replication"}
     unwanted |= {"dataclasses", "json", "shutil", "platformdirs"}
@@ -106,7 +113,7 @@ def test_help_does_not_import_the_client():
 
 
 @pytest.mark.parametrize("words", [words for words in COMMANDS if not isinstance(COMMANDS[words], click.Group)])
-def test_without_a_home_folder_each_verb_gives_advice_in_one_line(run, words, tmp_path, monkeypatch):
+def test_without_a_home_directory_each_command_gives_advice_in_one_line(run, words, tmp_path, monkeypatch):
     """For a user id without an entry, and without an answer to any question."""
     for name in ("getpwuid", "getpwnam"):
         monkeypatch.setattr(pwd, name, MagicMock(side_effect=KeyError))

@@ -1,4 +1,4 @@
-"""What transcripts do not show of lost, verify and workers."""
+"""`lost`, `verify` and `workers` beyond the transcripts."""
 
 import json
 import unicodedata
@@ -45,7 +45,7 @@ async def test_lost_finds_what_is_below_a_folder_and_refuses_unknown_keys(at, wo
 
 
 @pytest.mark.parametrize(("missing", "code"), [(0, 0), (2, 1)])
-async def test_mending_sends_the_original_for_the_named_version(at, world, tmp_path, missing, code):
+async def test_lost_from_sends_the_original_for_the_named_version(at, world, tmp_path, missing, code):
     (tmp_path / "tea").write_bytes(b"tea")
     world.answers[MendFile] = FileMended("tea", 4, 3, 1, missing)
     ended = await at("lost", "tea", "--from", str(tmp_path / "tea"), "--version", "4")

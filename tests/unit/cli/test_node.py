@@ -1,4 +1,4 @@
-"""init, join and node, as far as they need no second machine."""
+"""`init`, `join`, `node` and `downgrade`, as far as they need no second machine."""
 
 import io
 import shutil
@@ -50,18 +50,18 @@ def test_init_reports_an_occupied_port(run, tmp_path):
         assert not (tmp_path / "home").exists()
         made = run("init", "--listen", listen)
         assert made.code == 0
-        assert f"it cannot start yet: cannot listen on {listen}" in made.err
+        assert f"the node cannot start yet: cannot listen on {listen}" in made.err
 
 
 @pytest.mark.parametrize(("answer", "code"), [(None, 0), ("y\n", 0), ("\n", 2)])
 def test_a_capacity_beyond_the_disk_is_noticed(run, tmp_path, monkeypatch, answer, code):
-    """Without a terminal, nobody can be asked."""
+    """Without a terminal, there is no prompt."""
     if answer is not None:
         monkeypatch.setattr(sys, "stdin", io.StringIO(answer))
         monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     ended = run("init", "--data-dir", str(tmp_path / "data"), "--capacity", "900P")
     assert (ended.code, (tmp_path / "data" / "marker").exists()) == (code, code == 0)
-    assert "900 PiB is more than the disk" in ended.err
+    assert "900 PiB is more than the size of the disk" in ended.err
     if code == 0:
         assert DataFolder.open(tmp_path / "data").marker.capacity <= shutil.disk_usage(tmp_path).free
 

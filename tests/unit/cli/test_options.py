@@ -165,12 +165,12 @@ NODES = [SimpleNamespace(node=node, name=name) for node, name in NAMES.items()]
 
 
 @pytest.mark.parametrize("name", ["cdcd", "CDCD", "cd" * 32, "nas", "NAS"])
-def test_a_name_or_an_unambiguous_beginning_of_an_id_is_enough(name):
+def test_a_name_or_an_unambiguous_id_prefix_is_enough(name):
     assert find_node(NODES, name, "dfs-core peers") == NODES[2]
 
 
-def test_a_word_that_means_no_node_or_several_is_refused_with_the_command_that_lists_them():
-    with pytest.raises(InvalidInput, match=r"'abab' may mean 2 nodes: ab.*, attic \(abab.*'dfs-core peers --json'"):
+def test_an_unknown_or_ambiguous_node_name_is_refused_with_a_hint():
+    with pytest.raises(InvalidInput, match=r"'abab' matches 2 nodes: ab.*, attic \(abab.*'dfs-core peers --json'"):
         find_node(NODES, "abab", "dfs-core peers")
     with pytest.raises(InvalidInput, match=r"no node is called 'ffff'.*'dfs-core peers' lists the nodes"):
         find_node(NODES, "ffff", "dfs-core peers")

@@ -77,7 +77,7 @@ async def test_a_long_run_on_a_terminal_shows_its_progress(monkeypatch):
     shown = said.getvalue()
     assert "storing [red]a[/red]" in shown, "a name is no markup"
     assert "60.0/80.0 MiB" in shown
-    assert "left" not in shown, "nobody can tell after a moment"
+    assert "left" not in shown, "it is too early for an estimate"
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ async def test_waiting_for_a_majority_prints_nothing_in_a_script(monkeypatch):
 
 async def test_waiting_with_a_majority_names_slow_nodes_or_an_election(world):
     status = await world.client.status()
-    assert progress.describe_wait(status) == "waiting for the nodes to answer"
+    assert progress.describe_wait(status) == "waiting for the nodes to respond"
     electing = msgspec.structs.replace(status, leader="")
     assert progress.describe_wait(electing) == "waiting for the nodes to elect a leader"
     two = msgspec.structs.replace(without_majority(status), voters=[status.node, SECOND])
@@ -233,7 +233,7 @@ def test_no_control_character_reaches_the_terminal(text):
     assert not [character for character in shown if unicodedata.category(character) in FORBIDDEN or character in BIDI]
 
 
-def test_a_question_and_a_state_with_a_name_control_no_terminal(monkeypatch, capsys):
+def test_names_in_prompts_and_status_lines_are_escaped(monkeypatch, capsys):
     typed = io.StringIO("y\n")
     monkeypatch.setattr(typed, "isatty", lambda: True, raising=False)
     monkeypatch.setattr(sys, "stdin", typed)

@@ -1,4 +1,4 @@
-"""What cannot be stored now is queued, said to be so, and stored later."""
+"""`--queue`: an upload that cannot run now is queued, reported as queued, and retried later."""
 
 import asyncio
 import errno
@@ -51,7 +51,7 @@ def listed(capsys):
     return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
 
 
-def test_a_store_without_a_cluster_is_queued_once_and_never_called_stored(started, capsys):
+def test_an_upload_without_a_cluster_is_queued_once_and_not_reported_as_stored(started, capsys):
     assert main(["store", "tea.txt"]) == 13
     assert not started
     for said in ("queued, not stored yet", "queued already, not stored yet"):
@@ -91,7 +91,7 @@ def test_each_command_is_tried_until_it_ends_whatever_the_others_do(started, tmp
     assert len(listed(capsys)) == 2
 
 
-def test_what_too_few_nodes_can_take_is_tried_less_and_less_often_and_named(started, monkeypatch, capsys):
+def test_a_refused_job_is_retried_with_backoff_and_reported(started, monkeypatch, capsys):
     """Each attempt may send the complete file again."""
     now_s, tried_s = 1.8e9, list[float]()
 
@@ -116,7 +116,7 @@ def test_what_too_few_nodes_can_take_is_tried_less_and_less_often_and_named(star
     assert 3600 <= pauses_s[-1] <= 3660, "a node may have been added"
 
     (job,) = listed(capsys)
-    drop = f"'dfs-core queue remove {job['id']}' forgets it"
+    drop = f"'dfs-core queue remove {job['id']}'"
     assert main(["queue"]) == 0
     said = capsys.readouterr().err
     assert "2 of 3 needed copies" in said and drop in said
@@ -128,7 +128,7 @@ def test_what_too_few_nodes_can_take_is_tried_less_and_less_often_and_named(star
     assert main(words) == QUEUED
     now_s = 1.8e9 + 86_400  # `sleep` ends it
     assert main(["queue", "send"]) == INTERRUPTED
-    assert len(tried_s) == count + 1, "whoever repeats it may have added a node"
+    assert len(tried_s) == count + 1, "a user who repeats it may have added a node"
 
 
 def test_of_two_files_for_one_key_the_newer_one_is_stored_last(started, tmp_path, monkeypatch):
@@ -147,7 +147,7 @@ def test_of_two_files_for_one_key_the_newer_one_is_stored_last(started, tmp_path
     assert ran == ["monday", "monday", "tuesday"]
 
 
-def test_what_is_queued_again_while_it_is_sent_is_sent_again(started, monkeypatch):
+def test_a_job_that_is_queued_again_while_running_is_rerun(started, monkeypatch):
     """The file may have been read before it was changed."""
     main(["store", "tea.txt", "--queue"])
     ran = []
@@ -188,7 +188,7 @@ class Cards:
         self._table.write_text(table)
 
 
-async def test_photos_are_only_called_stored_if_their_card_was_there(started, tmp_path, world, monkeypatch, capsys):
+async def test_a_job_only_counts_as_stored_if_its_card_was_mounted(started, tmp_path, world, monkeypatch, capsys):
     cards = Cards(tmp_path, monkeypatch)
     words = ["store", "-r", str(cards.folder), "--queue"]
     for uuid in ("A", "B"):
@@ -200,7 +200,7 @@ async def test_photos_are_only_called_stored_if_their_card_was_there(started, tm
         assert await do(["queue", "send"]) == (INTERRUPTED if "waits" in states else 0)
         jobs = await asyncio.to_thread(listed, capsys)
         assert [job["state"] for job in jobs] == states
-        assert ("the disk is not there" in jobs[0]["text"]) == (states[0] == "waits")
+        assert ("waiting for the disk" in jobs[0]["text"]) == (states[0] == "waits")
     assert {"card/A.jpg", "card/B.jpg"} <= set(await stored(world))
 
 
@@ -212,7 +212,9 @@ async def test_photos_are_only_called_stored_if_their_card_was_there(started, tm
         ("sync card card --delete", "sync other/card card --delete", "waits"),
     ],
 )
-async def test_only_photos_do_not_wait_for_a_card(started, tmp_path, world, monkeypatch, capsys, first, then, state):
+async def test_only_directory_uploads_may_overtake_a_job_with_a_missing_card(
+    started, tmp_path, world, monkeypatch, capsys, first, then, state
+):
     cards = Cards(tmp_path, monkeypatch)
     cards.insert("A")
     (tmp_path / "other/card").mkdir(parents=True)
@@ -226,7 +228,7 @@ async def test_only_photos_do_not_wait_for_a_card(started, tmp_path, world, monk
     assert ("card/B.jpg" in await stored(world)) == (state == "stored")
 
 
-def test_photos_are_not_called_stored_if_their_card_was_taken_out_too_soon(started, tmp_path, monkeypatch, capsys):
+def test_a_job_does_not_count_as_stored_if_its_card_was_removed_during_the_run(started, tmp_path, monkeypatch, capsys):
     cards = Cards(tmp_path, monkeypatch)
     cards.insert("A")
     assert main(["store", "-r", str(cards.folder), "--queue"]) == QUEUED
@@ -241,7 +243,7 @@ def test_photos_are_not_called_stored_if_their_card_was_taken_out_too_soon(start
 
 
 def runs(world, data_dir):
-    """From now on, the node with this data folder runs."""
+    """Make it look as if the test node ran in this data directory."""
     data_dir.mkdir(parents=True, exist_ok=True)
     (data_dir / "control.path").write_text(str(world.control))
 
@@ -264,7 +266,7 @@ async def test_a_queued_file_is_only_sent_to_its_own_cluster(started, tmp_path, 
     assert await stored(world) == ["tea.txt"]
 
 
-async def test_what_was_queued_for_a_cluster_is_not_sent_to_its_successor(started, tmp_path, world, capsys):
+async def test_a_job_is_not_sent_to_a_cluster_that_replaced_its_own(started, tmp_path, world, capsys):
     assert await do(["init"]) == 0
     assert await do(["store", "tea.txt", "--queue"]) == QUEUED
     runs(world, tmp_path / "home/node")
@@ -286,7 +288,7 @@ async def test_a_name_that_is_not_utf_8_is_queued_and_stored(started, tmp_path, 
     assert len(await stored(world)) == 1
 
 
-async def test_what_an_older_release_has_queued_is_sent(started, tmp_path, world, capsys):
+async def test_a_job_queued_by_an_older_release_is_sent(started, tmp_path, world, capsys):
     """As written by 0.5.0."""
     kept = {"id": "1", "words": ["store", "tea.txt"], "folder": str(tmp_path), "queued_ms": 1, "state": "waits"}
     kept |= {"at_ms": 0, "text": "", "environment": {"DFS_HOME": str(tmp_path / "home")}}
@@ -298,7 +300,7 @@ async def test_what_an_older_release_has_queued_is_sent(started, tmp_path, world
 
 
 def test_a_node_starts_although_it_cannot_write_to_the_queue(started, tmp_path, monkeypatch, capsys):
-    """A service of the system may only write to the node's folder."""
+    """A system service may only write to the node's data directory."""
 
     def refuse(path, **_):
         raise OSError(errno.EROFS, "Read-only file system", str(path))
@@ -312,7 +314,7 @@ def test_a_node_starts_although_it_cannot_write_to_the_queue(started, tmp_path, 
     monkeypatch.setattr(Path, "unlink", refuse)
     monkeypatch.setattr(process, "run_node", lambda _: 0)
     assert main(["node"]) == 0
-    assert "is not sent until somebody runs 'dfs-core queue'" in capsys.readouterr().err
+    assert "will not be sent until you run 'dfs-core queue'" in capsys.readouterr().err
     assert len(started) == len(listed(capsys)) == 1
 
 
@@ -327,7 +329,7 @@ async def test_a_deleted_file_does_not_hold_back_the_others(started, tmp_path, w
     assert await stored(world) == ["tea.txt"]
 
 
-def test_what_is_removed_while_others_are_sent_is_not_sent(started, monkeypatch, capsys):
+def test_a_job_removed_while_others_run_is_not_sent(started, monkeypatch, capsys):
     for key in ("first", "second"):
         main(["store", "tea.txt", "--key", key, "--queue"])
     second = listed(capsys)[1]["id"]

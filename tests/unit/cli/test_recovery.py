@@ -1,4 +1,4 @@
-"""recovery and rotate: the sheet on paper, in files and as a picture, drills, and forced majorities."""
+"""`recovery` and `rotate`: the recovery sheet as text, file and QR code, drills, and forced quorums."""
 
 import io
 import json
@@ -30,7 +30,7 @@ async def is_confirmed(world):
     return (await world.client.status()).recovery_confirmed
 
 
-async def test_a_sheet_is_confirmed_when_somebody_says_so(own_at, own_world, monkeypatch):
+async def test_a_sheet_is_confirmed_when_the_user_says_so(own_at, own_world, monkeypatch):
     assert "dfs recovery sheet" in (await own_at("recovery", "show")).out
     assert not await is_confirmed(own_world), "a pipe has not kept it"
     for answer, confirms in (("", False), ("no\n", False), ("yes\n", True)):
@@ -40,7 +40,7 @@ async def test_a_sheet_is_confirmed_when_somebody_says_so(own_at, own_world, mon
         assert await is_confirmed(own_world) == confirms
 
 
-async def test_a_sheet_that_somebody_types_is_checked(own_at, own_world, tmp_path, monkeypatch):
+async def test_a_typed_sheet_is_checked(own_at, own_world, tmp_path, monkeypatch):
     assert (await own_at("recovery", "show", "--confirm")).code == 0
     assert await is_confirmed(own_world)
     shown = (await own_at("recovery", "show")).out
@@ -67,7 +67,7 @@ def test_restore_repairs_the_secrets_of_an_existing_node(run, tmp_path):
     founded = init(tmp_path / "data", capacity=2**30)
     secret = tmp_path / "data" / "secrets" / "cluster"
     there = run("recovery", "restore", *founded.recovery_sheet.split(), "--data-dir", str(tmp_path / "data"))
-    assert f"nothing was restored: {tmp_path / 'data'} contains a node with its secrets" in there.out
+    assert f"nothing was restored: {tmp_path / 'data'} already contains a node with intact secrets" in there.out
     assert f"'dfs-core node --data-dir {tmp_path / 'data'}'" in there.out
     secret.unlink()
     back = run("recovery", "restore", *founded.recovery_sheet.split(), "--data-dir", str(tmp_path / "data"))
@@ -81,7 +81,12 @@ LOSSES = (LostVersion("a", 7, True), LostVersion("b", 3, False))
 @pytest.mark.parametrize(
     ("found", "code", "last", "named"),
     [
-        (DrillResult(WHOLE, 12, 5_000, ()), 0, "OK: 1 vault and this sheet restore 12 files, as it was on 2023", ""),
+        (
+            DrillResult(WHOLE, 12, 5_000, ()),
+            0,
+            "OK: 1 vault and this sheet can restore 12 files, as it was on 2023",
+            "",
+        ),
         (DrillResult(WHOLE, 12, 5_000, (("b", "damaged"),)), 4, "NOT OK: 1 of 12 files", "b"),
         (DrillResult(replace(WHOLE, lost_files=LOSSES), 0, 0, ()), 4, "NOT OK: 2 of 12 files", "ab"),
     ],
@@ -117,7 +122,7 @@ PLAN = Plan(NodeId(b"m" * 32), 1, 1234, (LOST,), (FOLLOWER,), ())
 @pytest.mark.parametrize(
     ("typed", "options", "agreed"), [("yes\n", [], True), ("", [], False), ("", ["--yes", "--json"], True)]
 )
-def test_a_forced_majority_explains_its_effect_and_asks(run, tmp_path, monkeypatch, typed, options, agreed):
+def test_force_quorum_explains_its_effect_and_asks(run, tmp_path, monkeypatch, typed, options, agreed):
     asked = []
 
     def force(folder, destroyed, *, agree, last_voter):
@@ -132,13 +137,13 @@ def test_a_forced_majority_explains_its_effect_and_asks(run, tmp_path, monkeypat
     assert "up to log index 1,234, as generation 1" in done.err
     assert str(LOST)[:12] in done.err and "dfs-core recovery lift" in done.err
     assert f"'dfs-core node --data-dir {tmp_path}'" in done.err
-    assert f"join again with empty folders: {str(FOLLOWER)[:12]}" in done.err
+    assert f"rejoin with empty data directories: {str(FOLLOWER)[:12]}" in done.err
     assert not options or json.loads(done.out) == {"generation": 1, "ended_earlier": False}
 
 
-def test_a_forced_majority_reports_that_it_completes_an_earlier_call(run, tmp_path, monkeypatch):
+def test_force_quorum_reports_that_it_completes_an_earlier_call(run, tmp_path, monkeypatch):
     monkeypatch.setattr(force_quorum, "force_majority", lambda folder, destroyed, **_: ForceResult(None))
-    assert "an earlier, interrupted call" in run("recovery", "force-quorum", "--data-dir", str(tmp_path)).out
+    assert "that was interrupted" in run("recovery", "force-quorum", "--data-dir", str(tmp_path)).out
 
 
 SHEET = RecoverySheet(ClusterId(bytes(range(16))), ClusterSecrets({1: b"\x11" * 32, 2: b"\x22" * 32}, 2))

@@ -1,4 +1,4 @@
-"""`recovery files` with the folder of a vault that is made here, so that its snapshots can also be forged."""
+"""`recovery files`, run on a vault data directory that the tests build, so that they can also forge snapshots."""
 
 import json
 import os
@@ -139,7 +139,7 @@ def test_the_command_that_the_listing_ends_with_returns_the_files_before_the_the
     assert contents(vault.folder) == before, "nothing was changed at the source"
 
 
-def test_the_moment_decides_what_comes_back_and_nothing_is_overwritten(run, vault, tmp_path):
+def test_at_selects_the_snapshot_and_nothing_is_overwritten(run, vault, tmp_path):
     vault.store({"a": b"first", "d/b": b"b"})
     vault.snapshot(1)
     vault.store({"a": b"second"})
@@ -166,7 +166,7 @@ def test_one_folder_and_one_file_of_many_can_be_chosen(run, vault, tmp_path):
     assert missing.code == 3 and "'nothing'" in missing.err
 
 
-def test_among_many_states_both_sides_of_the_cliff_are_listed(run, vault):
+def test_among_many_snapshots_those_before_and_after_a_mass_change_are_listed(run, vault):
     files = {f"file {number}": b"x" for number in range(30)}
     vault.store(files)
     for minute in range(1, 71):
@@ -190,7 +190,7 @@ FORGED = {
 
 
 @pytest.mark.parametrize("forge", FORGED.values(), ids=FORGED)
-def test_a_forged_catalog_is_passed_over(run, vault, tmp_path, forge):
+def test_a_forged_catalog_is_skipped(run, vault, tmp_path, forge):
     vault.store({"a": b"a"})
     vault.snapshot(1)
     vault.snapshot(2, forge=forge)
@@ -200,7 +200,7 @@ def test_a_forged_catalog_is_passed_over(run, vault, tmp_path, forge):
     assert contents(tmp_path / "to") == {"a": b"a"}
 
 
-def test_false_snapshots_hide_no_state_and_do_not_fill_the_disk(run, vault, monkeypatch):
+def test_forged_snapshots_hide_no_real_one_and_do_not_fill_the_disk(run, vault, monkeypatch):
     monkeypatch.setattr(vault_snapshots, "NUMBERS_MAX", 4_000)
     vault.store({"a": b"a"})
     vault.number = 2_000  # the vault is young, the cluster old
@@ -231,7 +231,7 @@ def test_a_missing_chunk_costs_one_file_and_another_vault_can_have_it(run, vault
     assert contents(tmp_path / "to") == {"a": b"a"}
 
 
-def test_a_bucket_is_read_like_a_folder_unless_another_cluster_owns_it(run, vault, tmp_path, monkeypatch):
+def test_a_bucket_is_read_like_a_directory_unless_another_cluster_owns_it(run, vault, tmp_path, monkeypatch):
     vault.store({"a": b"a"})
     vault.snapshot(1)
     owner, other = vault.folder / "dfs-owner.json", "ab" * 32

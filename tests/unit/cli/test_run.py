@@ -36,7 +36,7 @@ def test_dfs_debug_prints_the_traceback(monkeypatch):
         run_command(raising(KeyNotFound("k")))
 
 
-def test_dfs_connect_applies_to_every_verb(run, monkeypatch):
+def test_dfs_connect_applies_to_every_command(run, monkeypatch):
     monkeypatch.setenv("DFS_CONNECT", "127.0.0.1:1")
     ended = run("status")
     assert "dfs-core invite --role operator" in ended.err
