@@ -1,1 +1,1 @@
-"""Encryption, keys and identities. Opens no files and no sockets."""
+"""Encryption, secrets and node identities. Nothing in this package opens files or sockets."""

@@ -1,7 +1,8 @@
-"""Access keys of object storage: an id that the log names, and a secret that every full node knows.
+"""S3 access keys: an id that is recorded in the log, and a secret that every full node can compute.
 
-It derives the secret from the cluster's, unless the key comes from another service: such a secret is in the log, sealed
-like part 0 of a manifest whose key is `‛access` and whose version id is made of the access key's id.
+The secret is normally derived from the cluster secret. A secret that was imported from another S3 service is stored in
+the log instead, encrypted like part 0 of a manifest whose key is `‛access` and whose version id is derived from the
+access key's id.
 """
 
 from __future__ import annotations
@@ -17,50 +18,57 @@ from dfs_core.errors import InvalidInput
 from dfs_core.model.ids import ClusterId, VersionId
 
 ID_RANDOM_BYTES = 10
-_ID_PREFIX = "DFSK"  # with it an id has 20 characters, as many clients expect
+_ID_PREFIX = "DFSK"  # makes an id 20 characters long, as many clients expect
 PUBLIC_PREFIX = "PUBLIC-"
 _SECRET_BYTES = 25  # 40 characters
-_PLACE = "‛access"  # instead of a key
-_GIVEN_ID = re.compile(r"(?!PUBLIC-)[!-+.0-<>-~-]{1,64}")  # without the characters that end an id in a signature: , / =
-_GIVEN_SECRET = re.compile(r"[ -~]{1,128}")
+_ACCESS_KEY = "‛access"  # takes the place of the file key when an imported secret is encrypted
+_IMPORTED_ID = re.compile(r"(?!PUBLIC-)[!-+.0-<>-~-]{1,64}")  # without , / = which end an id in a signature
+_IMPORTED_SECRET = re.compile(r"[ -~]{1,128}")
 
 
 def access_key_id(random: bytes, public: str = "") -> str:
-    """The id made of ID_RANDOM_BYTES random bytes. `public`: the kind of a permission for everyone."""
+    """Build an access key id from ID_RANDOM_BYTES random bytes.
+
+    `public` is empty for an ordinary key. For a grant of public access, it is the kind of access, which becomes part of
+    the id.
+    """
     return (f"{PUBLIC_PREFIX}{public}-" if public else _ID_PREFIX) + base64.b32encode(random).decode()
 
 
 def secret_access_key(key_id: str, *, secrets: ClusterSecrets, epoch: int) -> str:
-    """The secret of the access key with this id, which was made in `epoch`. SealBroken: the epoch is unknown."""
+    """Derive the secret of an access key that was created in `epoch`. Raises SealBroken if the epoch is unknown."""
     digest = blake3(key_id.encode(), key=secrets.access(epoch)).digest(_SECRET_BYTES)
     return base64.b32encode(digest).decode().lower()
 
 
 def check_given(key_id: str, secret: str) -> None:
-    """InvalidInput: no client can sign with them."""
-    if not _GIVEN_ID.fullmatch(key_id):
-        raise InvalidInput("the id of an access key has 1 to 64 ASCII characters without spaces, ',', '/' and '='")
-    if not _GIVEN_SECRET.fullmatch(secret):
-        raise InvalidInput("the secret of an access key has 1 to 128 printable ASCII characters")
+    """Raise InvalidInput unless an S3 client could sign requests with this imported id and secret."""
+    if not _IMPORTED_ID.fullmatch(key_id):
+        raise InvalidInput("the id of an access key must have 1 to 64 ASCII characters without spaces, ',', '/' or '='")
+    if not _IMPORTED_SECRET.fullmatch(secret):
+        raise InvalidInput("the secret of an access key must have 1 to 128 printable ASCII characters")
 
 
 def seal_secret(secret: str, *, key_id: str, secrets: ClusterSecrets, epoch: int, cluster_id: ClusterId) -> bytes:
-    """A secret that comes from another service, as the log has it. SealBroken: the epoch is unknown."""
+    """Encrypt an imported secret access key for the log. Raises SealBroken if the epoch is unknown."""
     return seal_manifest_part(
         secret.encode(),
         secrets=secrets,
         epoch=epoch,
         cluster_id=cluster_id,
-        key=_PLACE,
+        key=_ACCESS_KEY,
         version_id=_version_id(key_id),
         part=0,
     )
 
 
 def open_secret(sealed: bytes, *, key_id: str, secrets: ClusterSecrets, cluster_id: ClusterId) -> str:
-    """SealBroken: it is of another access key or cluster, or its epoch is unknown."""
+    """Decrypt an imported secret access key from the log.
+
+    Raises SealBroken if it was modified, belongs to another access key or cluster, or its epoch is unknown.
+    """
     plain = open_manifest_part(
-        sealed, secrets=secrets, cluster_id=cluster_id, key=_PLACE, version_id=_version_id(key_id), part=0
+        sealed, secrets=secrets, cluster_id=cluster_id, key=_ACCESS_KEY, version_id=_version_id(key_id), part=0
     )
     return plain.decode()
 

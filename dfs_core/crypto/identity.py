@@ -1,14 +1,15 @@
-"""Node identities: an Ed25519 key, its certificate for TLS, and signatures.
+"""Node identities: an Ed25519 key, its TLS certificate, and signatures made with it.
 
 A NodeId is the BLAKE3 digest of the public key in DER (SubjectPublicKeyInfo). The certificate only carries the key: it
 is self-signed, valid from 1970 to 9999, and depends only on the key, so creating it again gives the same bytes. It
-grants no rights; the member list does.
+grants no permissions; only the member list does.
 
-A signature includes its purpose. The signed bytes are the purpose's name after its length (u8), then the message.
+Every signature is bound to a purpose. The signed bytes are the length of the purpose (u8), the purpose, and the
+message.
 
     address record   "dfsA1" | public key 32 | sequence u64 | count u8 | count × (length u8 | host:port) | signature 64
 
-A node signs its own addresses, so other nodes can pass them on; the highest sequence wins.
+A node signs its own addresses, so that other nodes can forward them. The record with the highest sequence number wins.
 """
 
 from __future__ import annotations
@@ -43,9 +44,9 @@ _Pem, _Der = serialization.Encoding.PEM, serialization.Encoding.DER
 
 
 def node_id_of_public_key(public_key: bytes) -> NodeId:
-    """The NodeId of a raw Ed25519 public key of 32 bytes."""
+    """Return the NodeId of a raw Ed25519 public key of 32 bytes."""
     if len(public_key) != PUBLIC_KEY_BYTES:
-        raise InvalidInput(f"a public key has {PUBLIC_KEY_BYTES} bytes, not {len(public_key)}")
+        raise InvalidInput(f"a public key must have {PUBLIC_KEY_BYTES} bytes, not {len(public_key)}")
     return NodeId(blake3(_SPKI_PREFIX + public_key).digest())
 
 
@@ -62,14 +63,14 @@ class Identity:
 
     @classmethod
     def generate(cls) -> Identity:
-        """A new random identity."""
+        """Generate a new random identity."""
         return cls._of(Ed25519PrivateKey.generate())
 
     @classmethod
     def from_seed(cls, seed: bytes) -> Identity:
-        """The identity of a private key of 32 bytes, for tests and for recovery sheets."""
+        """Build the identity for a 32-byte private key. Used for the recovery authority and in tests."""
         if len(seed) != SEED_BYTES:
-            raise InvalidInput(f"a private key has {SEED_BYTES} bytes, not {len(seed)}")
+            raise InvalidInput(f"a private key must have {SEED_BYTES} bytes, not {len(seed)}")
         return cls._of(Ed25519PrivateKey.from_private_bytes(seed))
 
     @classmethod
@@ -83,18 +84,18 @@ class Identity:
         return self._private.public_key().public_bytes_raw()
 
     def to_pem(self) -> bytes:
-        """Private key (PKCS #8, unencrypted) and certificate, in the form TLS libraries load. Store with mode 0600."""
+        """Return the unencrypted private key (PKCS #8) and the certificate as PEM. Store the result with mode 0600."""
         private = self._private.private_bytes(_Pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
         return private + x509.load_der_x509_certificate(self.certificate).public_bytes(_Pem)
 
     @classmethod
     def from_pem(cls, pem: bytes) -> Identity:
-        """Parse the result of `to_pem`. InvalidInput: it is not an Ed25519 key with its certificate."""
+        """Parse the result of `to_pem`. Raises InvalidInput unless it is an Ed25519 key with its certificate."""
         try:
             private = serialization.load_pem_private_key(pem, None)
             certificate = x509.load_pem_x509_certificate(pem).public_bytes(_Der)
         except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise InvalidInput("the identity file is damaged or not one of dfs") from None
+            raise InvalidInput("the identity file is damaged or was not written by dfs") from None
         if not isinstance(private, Ed25519PrivateKey):
             raise InvalidInput("the identity file holds no Ed25519 key")
         node_id = node_id_of_public_key(private.public_key().public_bytes_raw())
@@ -103,7 +104,7 @@ class Identity:
         return cls(node_id, certificate, private)
 
     def sign(self, purpose: str, message: bytes) -> bytes:
-        """Sign `message` for `purpose`: 64 bytes, deterministic, invalid for every other purpose."""
+        """Return a deterministic 64-byte signature of `message` that is valid only for `purpose`."""
         return self._private.sign(_signed_bytes(purpose, message))
 
 
@@ -116,35 +117,35 @@ def verify(public_key: bytes, purpose: str, message: bytes, signature: bytes) ->
 
 
 def public_key_of_certificate(der: bytes) -> bytes:
-    """The raw public key in a self-signed certificate. InvalidInput: anything else.
+    """Verify a self-signed certificate and return its raw public key.
 
-    The bytes must be a single certificate of an Ed25519 key with a valid signature by this key. Dates are not checked,
-    so that a machine without a clock can still be repaired.
+    Raises InvalidInput unless `der` is exactly one certificate of an Ed25519 key with a valid signature by this key.
+    Dates are not checked, so that a machine without a working clock can still be repaired.
     """
     if len(der) > CERTIFICATE_BYTES_MAX:
-        raise InvalidInput(f"a certificate has at most {CERTIFICATE_BYTES_MAX} bytes, not {len(der)}")
+        raise InvalidInput(f"a certificate can have at most {CERTIFICATE_BYTES_MAX} bytes, not {len(der)}")
     try:
         certificate = x509.load_der_x509_certificate(der)
         public = certificate.public_key()
         certificate.verify_directly_issued_by(certificate)
     except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion):
-        raise InvalidInput("not a certificate that its owner signed") from None
+        raise InvalidInput("not a valid self-signed certificate") from None
     if not isinstance(public, Ed25519PublicKey):
         raise InvalidInput("not a certificate of an Ed25519 key")
     # The number of unused bits before the signature is not signed, and the parser accepts several values.
     if not der.endswith(_SIGNATURE_HEADER + certificate.signature):
-        raise InvalidInput("not a certificate in its one encoding")
+        raise InvalidInput("the certificate is not in canonical encoding")
     return public.public_bytes_raw()
 
 
 def node_id_of_certificate(der: bytes) -> NodeId:
-    """The NodeId of a certificate's key. InvalidInput: it is no self-signed Ed25519 certificate."""
+    """Return the NodeId of a certificate's key. Raises InvalidInput unless it is a self-signed Ed25519 certificate."""
     return node_id_of_public_key(public_key_of_certificate(der))
 
 
 @dataclass(frozen=True, slots=True)
 class AddressRecord:
-    """A node's addresses, signed by it. Created by `signed` or `decode`, which both check it."""
+    """A node's network addresses, signed by that node. Create it with `signed` or `decode`, which validate it."""
 
     public_key: bytes
     addresses: tuple[str, ...]
@@ -153,22 +154,22 @@ class AddressRecord:
 
     @property
     def node(self) -> NodeId:
-        """The node that signed its addresses."""
+        """The id of the node that signed this record."""
         return node_id_of_public_key(self.public_key)
 
     @classmethod
     def signed(cls, identity: Identity, addresses: tuple[str, ...], sequence: int) -> AddressRecord:
-        """Sign `identity`'s own addresses ("host:port"). A record with a higher sequence replaces this one."""
+        """Sign the addresses ("host:port") of `identity`. A record with a higher `sequence` replaces this record."""
         unsigned = _record_bytes(identity.public_key, check_addresses(addresses), sequence)
         return cls(identity.public_key, addresses, sequence, identity.sign(_RECORD_PURPOSE, unsigned))
 
     def encode(self) -> bytes:
-        """The encoded record, which any node may pass on."""
+        """Encode the record with its signature, so that any node can forward it."""
         return _record_bytes(self.public_key, self.addresses, self.sequence) + self.signature
 
     @classmethod
     def decode(cls, data: bytes) -> AddressRecord:
-        """Decode and verify a record. InvalidInput: it is malformed, or the signature is wrong."""
+        """Decode and verify a record. Raises InvalidInput if it is malformed or the signature is wrong."""
         if len(data) < _RECORD.size + SIGNATURE_BYTES or not data.startswith(RECORD_MARKER):
             raise InvalidInput("not an address record")
         unsigned, signature = data[:-SIGNATURE_BYTES], data[-SIGNATURE_BYTES:]
@@ -178,7 +179,7 @@ class AddressRecord:
 
 
 def pack_addresses(addresses: tuple[str, ...]) -> bytes:
-    """Encode addresses, each after its length as one byte."""
+    """Encode network addresses, each prefixed with its length as one byte."""
     encoded = [address.encode("ascii") for address in addresses]
     return b"".join(bytes([len(address)]) + address for address in encoded)
 
@@ -191,22 +192,25 @@ def _read_addresses(data: bytes, count: int) -> tuple[str, ...]:
 
 
 def unpack_addresses(data: bytes, count: int) -> tuple[tuple[str, ...], bytes]:
-    """Decode `count` addresses; returns them and the remaining bytes. InvalidInput: truncated or invalid."""
+    """Decode `count` network addresses, and return them and the remaining bytes.
+
+    Raises InvalidInput if the data is truncated or an address is invalid.
+    """
     addresses = []
     for _ in range(count):
         if not data or len(data) <= data[0]:
-            raise InvalidInput("an address is cut short")
+            raise InvalidInput("an address is truncated")
         try:
             addresses.append(data[1 : 1 + data[0]].decode("ascii"))
         except UnicodeDecodeError:
-            raise InvalidInput("an address is plain ASCII") from None
+            raise InvalidInput("an address must be plain ASCII") from None
         data = data[1 + data[0] :]
     return check_addresses(tuple(addresses)), data
 
 
 def _record_bytes(public_key: bytes, addresses: tuple[str, ...], sequence: int) -> bytes:
     if not 0 <= sequence < 2**64:
-        raise InvalidInput(f"a sequence is 0 to 2^64 − 1, not {sequence}")
+        raise InvalidInput(f"a sequence number must be 0 to 2^64 − 1, not {sequence}")
     return _RECORD.pack(RECORD_MARKER, public_key, sequence, len(addresses)) + pack_addresses(addresses)
 
 
@@ -216,7 +220,7 @@ def _signed_bytes(purpose: str, message: bytes) -> bytes:
 
 
 def _self_signed(private: Ed25519PrivateKey, node_id: NodeId) -> bytes:
-    """The certificate of a key, in DER.
+    """Create the self-signed certificate of a key, in DER.
 
     OpenSSL's strict mode requires these extensions for a self-signed certificate. The serial number is taken from the
     NodeId, and Ed25519 signatures are deterministic, so equal keys have equal certificates.

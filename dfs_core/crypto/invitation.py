@@ -1,15 +1,15 @@
-"""Invitations: the line with which a node joins, and the signature that redeems it.
+"""Invitations: the one-line token with which a node joins a cluster, and the signature that redeems it.
 
     "dfs1-" + base32( version u8 = 1 | role u8 | inviter 32 | secret 16 | count u8 | count × address | check 4 )
     address = length u8 | host:port
 
 base32 is RFC 4648 in lower case without padding: letters and the digits 2 to 7, which survive shells, chat programs and
-dictation. `check` is the start of the BLAKE3 digest of the preceding bytes and detects typing errors.
+dictation. `check` is the start of the BLAKE3 digest of the preceding bytes, and detects typing errors.
 
-The line contains the NodeId of the inviter. The joining node talks only to the holder of this key, so a man in the
-middle does not learn the secret. Redeeming is a log entry with the hash of the secret, which the log accepts once. The
-joining node signs (secret hash, inviter, own certificate, role), which binds its key to this invitation. The inviter
-checks the expiry.
+An invitation contains the inviter's NodeId. The joining node connects only to the holder of this key, so a man in the
+middle does not learn the secret. An invitation is redeemed by a log entry with the hash of its secret, which the log
+accepts only once. The joining node signs (secret hash, inviter, own certificate, role), which binds its key to this
+invitation. The inviter checks the expiry.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ _CHECK_BYTES = 4
 _FIXED_BYTES = 2 + NodeId.size + INVITATION_SECRET_BYTES + 1
 _SECRET_HASH = "dfs v1 hash of an invitation secret"
 _PROOF_PURPOSE = "dfs v1 redeem an invitation"
-_ASK_AGAIN = f"copy the whole line, or {ASK_AGAIN()}"
+_ASK_AGAIN = f"copy the whole invitation, or {ASK_AGAIN()}"
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Invitation:
-    """An invitation. Without addresses, the joining node looks for the inviter on the local network.
+    """An invitation to join a cluster. Without addresses, the joining node searches the local network for the inviter.
 
-    `str()` and the repr omit the secret; `to_line` contains it.
+    `str()` and the repr omit the secret; `to_line` includes it.
     """
 
     addresses: tuple[str, ...]
@@ -60,52 +60,60 @@ class Invitation:
         check_role(self.role)
         check_addresses(self.addresses)
         if len(self.secret) != INVITATION_SECRET_BYTES:
-            raise InvalidInput(f"an invitation's secret has {INVITATION_SECRET_BYTES} bytes, not {len(self.secret)}")
+            raise InvalidInput(
+                f"an invitation's secret must have {INVITATION_SECRET_BYTES} bytes, not {len(self.secret)}"
+            )
 
     def __repr__(self) -> str:
         return f"Invitation({self.role} by {self.inviter.short} at {', '.join(self.addresses)})"
 
     @property
     def secret_hash(self) -> bytes:
-        """The hash that the log and the inviter store instead of the secret: 32 bytes."""
+        """The 32-byte hash of the secret, which the log and the inviter store instead of the secret itself."""
         return secret_hash(self.secret)
 
     def to_line(self) -> str:
-        """The line for `dfs-core join`. Keep it secret until it was used."""
+        """Encode the invitation as one line for `dfs-core join`. The line must be kept secret until it is used."""
         fixed = bytes([_VERSION, ROLES.index(self.role)]) + self.inviter.digest + self.secret
         body = fixed + bytes([len(self.addresses)]) + pack_addresses(self.addresses)
-        return PREFIX + base64.b32encode(body + _check(body)).decode("ascii").rstrip("=").lower()
+        return PREFIX + base64.b32encode(body + _checksum(body)).decode("ascii").rstrip("=").lower()
 
     @classmethod
     def parse(cls, line: str) -> Invitation:
-        """Parse a line. Case and space are ignored: a mail program may have broken it. InvalidInput: what is wrong."""
+        """Parse an invitation. Raises InvalidInput, with the reason, if it is malformed.
+
+        Case and whitespace are ignored, since a mail program may have wrapped the line.
+        """
         text = "".join(line.split()).lower()
         if not text.startswith(PREFIX):
             raise InvalidInput(f"an invitation starts with {PREFIX!r}; {_ASK_AGAIN}")
         body = _decode_base32(text)
         if body[0] != _VERSION:
-            raise InvalidInput(f"this invitation is of version {body[0]}, written by a newer dfs: upgrade this one")
+            raise InvalidInput(f"this invitation has format {body[0]}, written by a newer dfs: upgrade dfs here")
         if body[1] >= len(ROLES):
             raise InvalidInput(f"this invitation names an unknown role; {_ASK_AGAIN}")
         inviter, secret = body[2 : 2 + NodeId.size], body[2 + NodeId.size : _FIXED_BYTES - 1]
         addresses, rest = unpack_addresses(body[_FIXED_BYTES:], body[_FIXED_BYTES - 1])
         if rest:
-            raise InvalidInput(f"this invitation has bytes too many; {_ASK_AGAIN}")
+            raise InvalidInput(f"this invitation has extra bytes at its end; {_ASK_AGAIN}")
         return cls(addresses, NodeId(inviter), ROLES[body[1]], secret)
 
 
 def secret_hash(secret: bytes) -> bytes:
-    """The hash that the log and the inviter store instead of an invitation's secret: 32 bytes."""
+    """Return the 32-byte hash that the log and the inviter store instead of an invitation's secret."""
     return blake3(secret, derive_key_context=_SECRET_HASH).digest()
 
 
 def redeem_proof(identity: Identity, *, secret_hash: bytes, inviter: NodeId, role: Role) -> bytes:
-    """The joining node's signature for an invitation: 64 bytes."""
+    """Return the 64-byte signature with which the joining node binds its key to an invitation."""
     return identity.sign(_PROOF_PURPOSE, _transcript(secret_hash, inviter, identity.certificate, role))
 
 
 def verify_redeem_proof(proof: bytes, *, certificate: bytes, secret_hash: bytes, inviter: NodeId, role: Role) -> NodeId:
-    """The NodeId of the joining node. InvalidInput: the key in `certificate` did not sign this."""
+    """Verify a joining node's signature and return its NodeId.
+
+    Raises InvalidInput unless `proof` was made for this invitation with the key in `certificate`.
+    """
     public_key = public_key_of_certificate(certificate)
     verify(public_key, _PROOF_PURPOSE, _transcript(secret_hash, inviter, certificate, role), proof)
     return node_id_of_public_key(public_key)
@@ -117,21 +125,21 @@ def _transcript(secret_hash: bytes, inviter: NodeId, certificate: bytes, role: R
 
 
 def _decode_base32(text: str) -> bytes:
-    """Decode a line and verify its check value. Returns the bytes before it."""
+    """Decode an invitation, verify its checksum, and return the bytes before the checksum."""
     letters = text[len(PREFIX) :].upper()
     if len(letters) > LINE_CHARACTERS_MAX:
         raise InvalidInput(f"this is too long for an invitation; {_ASK_AGAIN}")
     try:
         data = base64.b32decode(letters + "=" * (-len(letters) % 8))
     except (binascii.Error, ValueError):
-        raise InvalidInput(f"this invitation contains a character no invitation has; {_ASK_AGAIN}") from None
+        raise InvalidInput(f"this invitation contains an invalid character or is incomplete; {_ASK_AGAIN}") from None
     body, check = data[:-_CHECK_BYTES], data[-_CHECK_BYTES:]
-    if len(body) < _FIXED_BYTES or check != _check(body):
+    if len(body) < _FIXED_BYTES or check != _checksum(body):
         raise InvalidInput(f"this invitation has a typing mistake or is cut short; {_ASK_AGAIN}")
     if base64.b32encode(data).decode("ascii").rstrip("=") != letters:  # unused bits, or padding inside the line
         raise InvalidInput(f"this invitation has a typing mistake at its end; {_ASK_AGAIN}")
     return body
 
 
-def _check(body: bytes) -> bytes:
+def _checksum(body: bytes) -> bytes:
     return blake3(body).digest(length=_CHECK_BYTES)

@@ -1,12 +1,14 @@
-"""Encrypted records: the stream on a lane, one key for each direction (docs/protocol.md, "Lanes").
+"""The encrypted record layer of a lane (a connection for chunk data), with one key for each direction.
+
+See docs/protocol.md, "Lanes".
 
     secret   32 random bytes, exchanged under TLS, used for one connection
     key      BLAKE3 derive_key(secret), with a different context for each direction
-    record   length u32 | ciphertext | tag 16, AES-256-GCM; the length is of the rest, and is the associated data
+    record   length u32 | ciphertext | tag 16, AES-256-GCM; the length covers the rest, and is the associated data
     nonce    number of the record u96, from 0
 
-No nonce is used twice with a key. A record that is changed, repeated, omitted, reordered or reflected fails to decrypt.
-Both classes release the interpreter lock while they work, so call them in threads.
+No nonce is used twice with a key. A record that is modified, replayed, dropped, reordered or reflected fails to
+decrypt. Both classes release the GIL while they work, so call them in threads.
 """
 
 from __future__ import annotations
@@ -28,15 +30,15 @@ _FROM_LISTENER = "dfs v1 lane, from the listener"
 
 
 class RecordWriter:
-    """Encrypts one direction."""
+    """Encrypts the records that one side of a lane sends."""
 
     def __init__(self, secret: bytes, *, dialled: bool) -> None:
-        """`dialled`: the writing side opened the connection."""
+        """Derive the sending key. `dialled` is true if this side opened the connection."""
         self._cipher, self._count = _cipher(secret, dialled), 0
 
-    def seal(self, data: bytes | memoryview, room: memoryview) -> memoryview:
-        """Encrypt at most RECORD_BYTES_MAX bytes into the start of `room`, and return the record."""
-        header, record = _LENGTH.pack(len(data) + SEAL_OVERHEAD_BYTES), room[: len(data) + OVERHEAD_BYTES]
+    def seal(self, data: bytes | memoryview, buffer: memoryview) -> memoryview:
+        """Encrypt `data` (at most RECORD_BYTES_MAX bytes) into the start of `buffer`, and return the record."""
+        header, record = _LENGTH.pack(len(data) + SEAL_OVERHEAD_BYTES), buffer[: len(data) + OVERHEAD_BYTES]
         record[:HEADER_BYTES] = header
         self._cipher.encrypt_into(_nonce(self._count), data, header, record[HEADER_BYTES:])
         self._count += 1
@@ -44,29 +46,32 @@ class RecordWriter:
 
 
 class RecordReader:
-    """Decrypts the other direction."""
+    """Decrypts the records that one side of a lane receives."""
 
     def __init__(self, secret: bytes, *, dialled: bool) -> None:
-        """`dialled`: the reading side opened the connection."""
+        """Derive the receiving key. `dialled` is true if this side opened the connection."""
         self._cipher, self._count = _cipher(secret, not dialled), 0
 
     def open(self, record: memoryview, target: memoryview) -> None:
-        """Decrypt a complete record into `target`. SealBroken: it is not the next record, or has another length."""
+        """Decrypt a complete record into `target`.
+
+        Raises SealBroken if it was modified, is not the next record, or its content is not exactly as long as `target`.
+        """
         header = bytes(record[:HEADER_BYTES])
         if header != _LENGTH.pack(len(target) + SEAL_OVERHEAD_BYTES) or len(record) != len(target) + OVERHEAD_BYTES:
-            raise SealBroken("a record of another length")
+            raise SealBroken("an encrypted record has an unexpected length")
         try:
             self._cipher.decrypt_into(_nonce(self._count), record[HEADER_BYTES:], header, target)
         except InvalidTag:
-            raise SealBroken("a record does not open") from None
+            raise SealBroken("a record cannot be decrypted") from None
         self._count += 1
 
 
 def length_of(header: bytes | memoryview) -> int:
-    """The length of a record's content, from its first HEADER_BYTES. SealBroken: it is invalid."""
+    """Return the content length of a record from its header. Raises SealBroken if the length is out of range."""
     (length,) = _LENGTH.unpack(header)
     if not SEAL_OVERHEAD_BYTES <= length <= RECORD_BYTES_MAX + SEAL_OVERHEAD_BYTES:
-        raise SealBroken(f"a record of {length} bytes")
+        raise SealBroken(f"an encrypted record has an invalid length of {length} bytes")
     return int(length) - SEAL_OVERHEAD_BYTES
 
 

@@ -1,16 +1,16 @@
-"""Recovery after the loss of all full nodes: the recovery sheet, and pointers to catalog snapshots.
+"""The cryptography for recovering from the loss of all full nodes: the recovery sheet and snapshot pointers.
 
-**Recovery sheet**, printed in groups of five letters. Whoever has it can decrypt everything that the cluster stores.
+**The recovery sheet** is printed in groups of five letters. Anyone who has it can decrypt everything in the cluster.
 
     "dfsR1-" + base32( version u8 = 1 | cluster id 16 | secrets document | check 4 )
 
-**Recovery authority.** Vaults accept only members, and without full nodes nobody can change the member list. Each
+**Recovery authority.** Vaults accept only members, and the member list cannot be changed without full nodes. Each
 secret epoch therefore has a key pair derived from its secret. All nodes know its certificate from the log; full nodes
-and the sheet have the private key. It may fetch encrypted chunks and introduce a new member list, nothing else. After
-`rotate`, older sheets and removed full nodes have no access.
+and the sheet have the private key. It may fetch encrypted chunks and introduce a new member list, and nothing else.
+After `rotate`, older sheets and removed full nodes have no access.
 
-**Snapshot pointers.** Vaults cannot decrypt the catalog. Each keeps some pointers to a *root* chunk, which lists the
-chunks of a catalog snapshot with their secrets, and which the sheet's secret decrypts.
+**Snapshot pointers.** Vaults cannot decrypt the catalog. Each keeps a few pointers to a *root* chunk, which lists the
+chunks of a catalog snapshot with their secrets, and which can be decrypted with the sheet's secret.
 
     root     context = "dfsN1" | epoch u32 | lp(cluster id) | lp(number u64)               (also the associated data)
              seed    = BLAKE3(key = snapshot secret)("seed" | context | plain), its first 16 bytes
@@ -18,10 +18,10 @@ chunks of a catalog snapshot with their secrets, and which the sheet's secret de
              sealed  = "dfsN1" | epoch u32 | seed 16 | ciphertext | tag 16;  address = BLAKE3(sealed)
 
     pointer  "dfsP1" | msgpack array [cluster, epoch, generation, number, taken at, root address, root bytes, size,
-             public key] | signature 64 of all before
+             public key] | signature 64 of all preceding bytes
 
-As in `seal.py`, the root's secret depends on its content, so no secret encrypts two texts. A full node signs each
-pointer, and vaults keep only signed ones. A root decrypts only for its own cluster, epoch and number.
+As in `seal.py`, the root's secret depends on its content, so no secret encrypts two different plaintexts. A full node
+signs each pointer, and vaults keep only signed pointers. A root decrypts only for its own cluster, epoch and number.
 """
 
 from __future__ import annotations
@@ -57,34 +57,34 @@ _GROUP, _GROUPS_A_LINE = 5, 8
 _WORD = re.compile(r"[a-z0-9-]+")
 _NO_LETTER = re.compile(r"[^a-z2-7]")
 _LETTERS = "abcdefghijklmnopqrstuvwxyz234567"
-_CODE_LETTERS = [-(-8 * (60 + 36 * epochs) // 5) for epochs in range(1, 16)]  # of a code with so many secret epochs
+_CODE_LETTERS = [-(-8 * (60 + 36 * epochs) // 5) for epochs in range(1, 16)]  # code length for 1 to 15 secret epochs
 _MISTAKES_NAMED = 3
 
 
 @dataclass(frozen=True, slots=True)
 class RecoverySheet:
-    """A cluster and its secrets. The repr shows neither secrets nor code."""
+    """The content of a recovery sheet: a cluster's id and secrets. The repr shows neither the secrets nor the code."""
 
     cluster: ClusterId
     secrets: ClusterSecrets
 
     def code(self) -> str:
-        """The code, without spaces."""
+        """Return the recovery code as one string without spaces."""
         body = bytes([_VERSION]) + self.cluster.digest + self.secrets.encode()
         data = body + blake3(body).digest(length=_CHECK_BYTES)
         return PREFIX + base64.b32encode(data).decode("ascii").rstrip("=").lower()
 
     @property
     def epochs(self) -> tuple[int, ...]:
-        """The secret epochs that it contains."""
+        """The numbers of the secret epochs on this sheet."""
         return tuple(self.secrets.epochs)
 
     def picture_text(self) -> str:
-        """The code in capitals, which QR codes store more compactly. `parse` accepts it, too."""
+        """Return the recovery code in upper case, which a QR code stores more compactly. `parse` accepts it, too."""
         return self.code().upper()
 
     def text(self) -> str:
-        """The sheet as text, to print or to copy by hand."""
+        """Format the sheet as text, to print or to copy by hand."""
         letters = self.code()[len(PREFIX) :]
         groups = [letters[at : at + _GROUP] for at in range(0, len(letters), _GROUP)]
         lines = [" ".join(groups[at : at + _GROUPS_A_LINE]) for at in range(0, len(groups), _GROUPS_A_LINE)]
@@ -98,12 +98,13 @@ class RecoverySheet:
 
     @classmethod
     def parse(cls, text: str) -> RecoverySheet:
-        """Parse a sheet. InvalidInput says what is wrong.
+        """Parse a recovery sheet. Raises InvalidInput, with the reason, if `text` contains no valid code.
 
-        Everything except letters, digits and hyphens is ignored, so the code may be wrapped, quoted or indented, and
-        surrounded by other text. If there are several sheets of one cluster, the newest is returned.
+        Everything except letters, digits and hyphens is ignored, so the code may be wrapped, quoted, indented, or
+        surrounded by other text. If there are several sheets of one cluster, the newest is returned; sheets of
+        different clusters are an error.
         """
-        found = [sheet for start, ends in _codes(text) for sheet in [_first_whole(start, ends)] if sheet is not None]
+        found = [sheet for start, ends in _codes(text) for sheet in [_first_valid(start, ends)] if sheet is not None]
         if not found:
             if PREFIX not in "".join(_WORD.findall(text.lower())):
                 raise InvalidInput(f"a recovery code starts with {PREFIX!r}")
@@ -114,18 +115,16 @@ class RecoverySheet:
 
     @classmethod
     def read(cls, data: bytes) -> RecoverySheet:
-        """Parse a sheet from a file: text in any encoding, or a picture from `recovery export`."""
+        """Parse a sheet from a file: text in any encoding, or an image that also contains the code as text."""
         text = data.replace(b"\0", b"").decode("latin-1")  # the code is ASCII; UTF-16 adds zeros
         if PREFIX not in text.lower() and (data.startswith(b"\x89PNG") or "<svg" in text[:500]):
-            raise InvalidInput(
-                "this picture holds the code for a scanner only: scan it, and give the text that comes out"
-            )
+            raise InvalidInput("this picture holds the code only as a QR code: scan it, and enter the resulting text")
         return cls.parse(text)
 
 
 def _codes(text: str) -> Iterator[tuple[str, list[int]]]:
-    """For each start of a code, the letters after it, and the positions where it may end: after each word."""
-    words = _WORD.findall(text.lower().replace("\\n", " "))  # JSON writes line ends like this
+    """Yield, for each code prefix in `text`, the letters after it and the word boundaries where the code may end."""
+    words = _WORD.findall(text.lower().replace("\\n", " "))  # JSON escapes newlines like this
     letters = "".join(words)
     ends = list(accumulate(map(len, words)))
     start = letters.find(PREFIX)
@@ -138,8 +137,11 @@ def _codes(text: str) -> Iterator[tuple[str, list[int]]]:
         yield rest[:most], [end - begin for end in ends if 0 < end - begin <= most]
 
 
-def _first_whole(letters: str, ends: Sequence[int]) -> RecoverySheet | None:
-    """The sheet that ends at the first position with a valid check value. InvalidInput: made by a newer dfs."""
+def _first_valid(letters: str, ends: Sequence[int]) -> RecoverySheet | None:
+    """Return the sheet that ends at the first of `ends` with a valid checksum, or None if there is none.
+
+    Raises InvalidInput if a newer dfs made the sheet.
+    """
     for end in ends:
         try:
             data = base64.b32decode(letters[:end].upper() + "=" * (-end % 8))
@@ -149,17 +151,19 @@ def _first_whole(letters: str, ends: Sequence[int]) -> RecoverySheet | None:
         if len(body) <= 1 + ClusterId.size or check != blake3(body).digest(length=_CHECK_BYTES):
             continue
         if body[0] != _VERSION:
-            raise InvalidInput("this recovery code was made by a newer dfs: upgrade this one")
+            raise InvalidInput("this recovery code was made by a newer dfs: upgrade dfs here")
         return RecoverySheet(ClusterId(body[1 : 1 + ClusterId.size]), ClusterSecrets.decode(body[1 + ClusterId.size :]))
     return None
 
 
 def _mistake_in(text: str) -> str:
-    """Where somebody who copied the sheet by hand should look, as the end of a sentence; empty if that is unknown."""
+    """Locate the typing mistake in a hand-copied code. Return a hint to add to the error, or "" if unknown."""
     words = _WORD.findall(text.lower().partition(PREFIX)[2])
     odd = [place for place, word in enumerate(words[:-1]) if len(word) != _GROUP]
     if odd and len(odd) * 4 < len(words):  # otherwise it was not typed in groups
-        where = "; ".join(f"{_place(place)} has {len(words[place])} letters" for place in odd[:_MISTAKES_NAMED])
+        where = "; ".join(
+            f"{_describe_group(place)} has {len(words[place])} letters" for place in odd[:_MISTAKES_NAMED]
+        )
         return f": {where} instead of {_GROUP}"
     letters = "".join(words)
     wrong = [at for at, letter in enumerate(letters) if letter not in _LETTERS]
@@ -169,26 +173,27 @@ def _mistake_in(text: str) -> str:
         if len(within) < 2 and (found := _corrected(code, within or range(length))):
             at, right = found
             group = slice(at - at % _GROUP, at - at % _GROUP + _GROUP)
-            return f": {_place(at // _GROUP)} should be {right[group]!r}, not {code[group]!r}"
+            return f": {_describe_group(at // _GROUP)} should be {right[group]!r}, not {code[group]!r}"
     if wrong:
-        named = "; ".join(f"{_place(at // _GROUP)} has a {letters[at]!r}" for at in wrong[:_MISTAKES_NAMED])
+        named = "; ".join(f"{_describe_group(at // _GROUP)} has a {letters[at]!r}" for at in wrong[:_MISTAKES_NAMED])
         return f": {named}, but a code has only letters and the digits 2 to 7"
     if len(letters) in _CODE_LETTERS:
         return ". The number of letters is right, so several are wrong: compare each group with the sheet"
     return ""
 
 
-def _place(group: int) -> str:
+def _describe_group(group: int) -> str:
     return f"group {group % _GROUPS_A_LINE + 1} of line {group // _GROUPS_A_LINE + 1}"
 
 
 def _corrected(code: str, places: Sequence[int]) -> tuple[int, str] | None:
-    """The code with one letter replaced, or swapped with the next, so that its check value is right; and where.
+    """Try to fix `code` by replacing the letter at one of `places`, or by swapping it with the next letter.
 
-    As a number, since many thousand are tried.
+    Returns the position and the corrected code, or None if no such change gives a valid checksum. The code is handled
+    as one integer for speed, since many thousands of variants are tried.
     """
     digits = [max(0, _LETTERS.find(letter)) for letter in code]
-    spare = 5 * len(digits) % 8  # bits behind the last byte
+    spare = 5 * len(digits) % 8  # padding bits after the last byte
     whole = sum(digit << 5 * (len(digits) - 1 - at) for at, digit in enumerate(digits))
 
     def is_right(number: int) -> bool:
@@ -207,7 +212,7 @@ def _corrected(code: str, places: Sequence[int]) -> tuple[int, str] | None:
 
 
 def recovery_authority(secrets: ClusterSecrets, epoch: int) -> Identity:
-    """The key pair of an epoch's recovery authority. SealBroken: the epoch's secret is unknown."""
+    """Derive the key pair of an epoch's recovery authority. Raises SealBroken if the epoch's secret is unknown."""
     return Identity.from_seed(secrets.authority_seed(epoch))
 
 
@@ -221,14 +226,16 @@ ROOT_BYTES_MAX = CHUNK_BYTES_MAX  # before encryption: the root is a single chun
 _PURPOSE = "dfs v1 pointer to a catalog snapshot"
 _NUMBER_MAX = 2**63 - 1
 _NUMBER_BYTES, _BLOCK_BYTES = 8, 16
-_FIRST_COUNTER = _NONCE + (2).to_bytes(4, "big")  # with which AES-GCM encrypts the first block
-_ROOT_BEGINS = b"\xa6format"  # its first field, behind the number of fields
+_FIRST_COUNTER = _NONCE + (2).to_bytes(4, "big")  # the counter with which AES-GCM encrypts the first block
+_ROOT_BEGINS = b"\xa6format"  # name of a root's first msgpack field, which follows the field count
 
 
 def seal_root(plain: bytes, *, secrets: ClusterSecrets, epoch: int, cluster: ClusterId, number: int) -> bytes:
-    """Encrypt a snapshot's root for this cluster, epoch and number. SealBroken: the epoch's secret is unknown."""
+    """Encrypt the root chunk of snapshot `number`. Raises SealBroken if the epoch's secret is unknown."""
     if not 0 < len(plain) <= ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES:
-        raise ValueError(f"a root has 1 to {ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES} bytes, not {len(plain)}")
+        raise ValueError(
+            f"the root of a snapshot must have 1 to {ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES} bytes, not {len(plain)}"
+        )
     snapshot, context = secrets.snapshot(epoch), _root_context(epoch, cluster, number)
     seed = blake3(b"seed" + context + plain, key=snapshot).digest(length=SEED_BYTES)
     data = AESGCM(_root_secret(snapshot, context, seed)).encrypt(_NONCE, plain, context)
@@ -236,9 +243,12 @@ def seal_root(plain: bytes, *, secrets: ClusterSecrets, epoch: int, cluster: Clu
 
 
 def open_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: ClusterId, number: int) -> bytes:
-    """Decrypt a snapshot's root. SealBroken: it was changed, belongs elsewhere, or the epoch's secret is unknown."""
+    """Decrypt the root chunk of snapshot `number`.
+
+    Raises SealBroken if it was modified, belongs to another cluster or snapshot, or its epoch's secret is unknown.
+    """
     if len(sealed) < ROOT_OVERHEAD_BYTES:
-        raise SealBroken(f"the root of a snapshot has at least {ROOT_OVERHEAD_BYTES} bytes, not {len(sealed)}")
+        raise SealBroken(f"the root of a snapshot must have at least {ROOT_OVERHEAD_BYTES} bytes, not {len(sealed)}")
     marker, epoch = _PREFIX.unpack_from(sealed)
     if marker != ROOT_MARKER:
         raise SealBroken("the root of a snapshot has an unknown format; a newer dfs may have written it")
@@ -249,15 +259,16 @@ def open_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: Cl
             _NONCE, view[SEED_BYTES:], context
         )
     except InvalidTag:
-        raise SealBroken(f"the root of snapshot {number} does not open with these secrets") from None
+        raise SealBroken(f"the root of snapshot {number} cannot be decrypted with these secrets") from None
 
 
 def number_of_root(
     sealed: bytes | bytearray, numbers: Iterable[int], *, secrets: ClusterSecrets, cluster: ClusterId
 ) -> int | None:
-    """Which of these numbers a root has whose pointer is lost; None: none of them. SealBroken: its epoch is unknown.
+    """Find the snapshot number of a root chunk whose pointer is lost, by trying each of `numbers`.
 
-    Only its first block is decrypted for each, about 100,000 a second. `open_root` then checks the whole.
+    Returns None if no number fits. Raises SealBroken if the root's epoch is unknown. Only the first block is decrypted,
+    which allows about 100,000 attempts per second; the caller then verifies the whole root with `open_root`.
     """
     marker, epoch = _PREFIX.unpack_from(sealed)
     seed = bytes(sealed[_PREFIX.size : _PREFIX.size + SEED_BYTES])
@@ -283,7 +294,7 @@ def _root_secret(snapshot: bytes, context: bytes, seed: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPointer:
-    """A pointer to a catalog snapshot, signed by a full node. Created by `signed` or `decode`, which check it."""
+    """A pointer to a catalog snapshot, signed by a full node. Use `signed` to sign it and `decode` to verify it."""
 
     cluster: ClusterId
     epoch: int
@@ -298,31 +309,31 @@ class SnapshotPointer:
 
     @property
     def node(self) -> NodeId:
-        """The node that signed it."""
+        """The id of the node that signed this pointer."""
         return node_id_of_public_key(self.public_key)
 
     @property
     def rank(self) -> tuple[int, int, int]:
-        """A newer snapshot has a higher rank. A later generation of the log always wins."""
+        """The sort key: newer snapshots rank higher, and a later generation of the log always wins."""
         return (self.generation, self.epoch, self.number)
 
     def signed(self, identity: Identity) -> SnapshotPointer:
-        """The same, signed by `identity`."""
+        """Return a copy of this pointer signed by `identity`."""
         mine = replace(self, public_key=identity.public_key)
         return replace(mine, signature=identity.sign(_PURPOSE, mine._unsigned()))
 
     def encode(self) -> bytes:
-        """The encoded pointer, which any node may pass on."""
+        """Encode the pointer with its signature, so that any node can forward it."""
         return self._unsigned() + self.signature
 
     @classmethod
     def decode(cls, data: bytes) -> SnapshotPointer:
-        """Decode and verify a pointer. InvalidInput: it is malformed, or the signature is wrong."""
+        """Decode and verify a pointer. Raises InvalidInput if it is malformed or the signature is wrong."""
         if not len(POINTER_MARKER) + SIGNATURE_BYTES < len(data) <= POINTER_BYTES_MAX:
             raise InvalidInput("not a pointer to a snapshot")
         unsigned, signature = data[:-SIGNATURE_BYTES], data[-SIGNATURE_BYTES:]
         if not unsigned.startswith(POINTER_MARKER):
-            raise InvalidInput("not a pointer to a snapshot, or one of a newer dfs")
+            raise InvalidInput("not a pointer to a snapshot, or it was written by a newer dfs")
         try:
             found = msgspec.msgpack.decode(unsigned[len(POINTER_MARKER) :], type=_Fields)
         except msgspec.DecodeError:
@@ -346,7 +357,7 @@ class SnapshotPointer:
             signature,
         )
         if pointer._unsigned() != unsigned:
-            raise InvalidInput("a pointer to a snapshot in another than its one encoding")
+            raise InvalidInput("a pointer to a snapshot is not in canonical encoding")
         return pointer
 
     def _unsigned(self) -> bytes:

@@ -1,8 +1,8 @@
-"""Encrypts chunks and manifests, so that vaults and disks store nothing readable and every change is noticed.
+"""Encrypt ("seal") chunks and manifests, so that vaults and disks hold no plaintext and any tampering is detected.
 
-**No secret encrypts two texts.** AES-256-GCM is broken if a key and nonce are used for two different texts. Here the
-nonce is always zero, and the key is derived from everything that affects the ciphertext: content and associated data.
-Retries, bugs in callers and restored disk images can therefore not reuse a key.
+**No secret encrypts two different plaintexts.** AES-256-GCM is broken if a key and nonce are used for two different
+plaintexts. Here the nonce is always zero, and the key is derived from everything that affects the ciphertext: the
+content and the associated data. Retries, bugs in callers and restored disk images therefore cannot reuse a key.
 
     chunk          secret = BLAKE3(key = convergence secret)(header | padded bytes)
                    header = "dfsC1" | epoch u32 | cluster id 16                      (also the associated data)
@@ -15,12 +15,12 @@ Retries, bugs in callers and restored disk images can therefore not reuse a key.
 
     content token  BLAKE3(key = token secret)(content hash)
 
-lp(x) is x after its length as u32; integers are big-endian. Within one cluster and epoch, equal chunks have equal
-ciphertexts and are stored once. Equal manifest parts differ, since the version id is random.
+lp(x) is x prefixed with its length as u32; integers are big-endian. Within one cluster and epoch, equal chunks have
+equal ciphertexts and are stored once. Equal manifest parts have different ciphertexts, since the version id is random.
 
 A chunk's secret is stored in its manifest page; the secret of a manifest part is derived from its seed. Decryption
-errors raise SealBroken without details. The functions have no state and release the interpreter lock for large buffers:
-call them in threads. docs/crypto.md describes the threat model.
+errors raise SealBroken without details. The functions have no state and release the GIL for large buffers, so call them
+in threads. docs/crypto.md describes the threat model.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ SEED_BYTES = 16
 _NONCE = bytes(12)
 _PREFIX = struct.Struct(">5sI")
 _BEFORE_KEY = struct.Struct(f">5sII{ClusterId.size}sI")
-_BEHIND_KEY = struct.Struct(f">I{VersionId.size}sII")
+_AFTER_KEY = struct.Struct(f">I{VersionId.size}sII")
 PART_OVERHEAD_BYTES = _PREFIX.size + SEED_BYTES + SEAL_OVERHEAD_BYTES
 
 
@@ -69,13 +69,13 @@ def seal(
     cluster_id: ClusterId,
     into: memoryview | None = None,
 ) -> Sealed:
-    """Encrypt a padded chunk. Equal content, epoch and cluster give equal results.
+    """Encrypt a padded chunk. The same content, epoch and cluster always give the same result.
 
-    `plain` may be reused once this returns. `into`: memory of the right size for the result; otherwise it gets its own.
-    SealBroken: the epoch's secret is unknown.
+    `plain` may be reused once this returns. `into` is a buffer of the right size for the ciphertext; if it is None, a
+    new one is allocated. Raises SealBroken if the epoch's secret is unknown.
     """
     if not 0 < len(plain) <= CHUNK_BYTES_MAX:
-        raise ValueError(f"a padded chunk has 1 to {CHUNK_BYTES_MAX} bytes, not {len(plain)}")
+        raise ValueError(f"a padded chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {len(plain)}")
     header = _chunk_header(epoch, cluster_id)
     hasher = blake3(header, key=secrets.convergence(epoch))
     hasher.update(plain)
@@ -92,20 +92,22 @@ def open_chunk(
 ) -> memoryview:
     """Decrypt a chunk, and return its `length` bytes without padding.
 
-    Needs the chunk's own secret, not the cluster's. SealBroken: the secret, epoch, cluster or length is wrong, or the
-    data was changed. The caller has checked that `data` matches its address.
+    `secret` is the chunk's own secret, not the cluster's. The caller must have checked that `data` matches its address.
+    Raises SealBroken if the secret, epoch, cluster or length is wrong, or the data was modified.
     """
     if len(secret) != SECRET_BYTES or not 0 < length <= CHUNK_BYTES_MAX:
         raise SealBroken("a chunk's secret or length is malformed")
     size = padded_size(length)
     if len(data) != size + SEAL_OVERHEAD_BYTES:
-        raise SealBroken(f"a chunk of {length} bytes is sealed in {size + SEAL_OVERHEAD_BYTES}, not in {len(data)}")
+        raise SealBroken(
+            f"a chunk of {length} bytes must have {size + SEAL_OVERHEAD_BYTES} bytes when encrypted, not {len(data)}"
+        )
     try:
         plain = AESGCM(secret).decrypt(_NONCE, data, _chunk_header(epoch, cluster_id))
     except InvalidTag:
-        raise SealBroken("a chunk does not open with its secret") from None
+        raise SealBroken("a chunk cannot be decrypted with its secret") from None
     if plain.count(0, length) != size - length:
-        raise SealBroken("a chunk's padding is not empty")
+        raise SealBroken("a chunk's padding is not all zeros")
     return memoryview(plain)[:length]
 
 
@@ -121,7 +123,7 @@ def seal_manifest_part(
 ) -> bytes:
     """Encrypt a manifest's head (part 0) or page n (part n + 1). The result is PART_OVERHEAD_BYTES longer.
 
-    It can be decrypted only for this key, version and part. SealBroken: the epoch's secret is unknown.
+    It can be decrypted only for this key, version and part. Raises SealBroken if the epoch's secret is unknown.
     """
     manifest = secrets.manifest(epoch)
     context = _part_context(epoch, cluster_id, key, version_id, part)
@@ -139,52 +141,55 @@ def open_manifest_part(
     version_id: VersionId,
     part: int,
 ) -> bytes:
-    """Decrypt a manifest part of this cluster, key, version and part number. The data contains its epoch.
+    """Decrypt a manifest's head or page. The epoch is read from `sealed`.
 
-    SealBroken: one of these is wrong, the data was changed, or the epoch's secret is unknown.
+    Raises SealBroken if the cluster, key, version or part number is wrong, the data was modified, or the epoch's secret
+    is unknown.
     """
     if len(sealed) < PART_OVERHEAD_BYTES:
-        raise SealBroken(f"a sealed part of a manifest has at least {PART_OVERHEAD_BYTES} bytes, not {len(sealed)}")
+        raise SealBroken(
+            f"an encrypted manifest part must have at least {PART_OVERHEAD_BYTES} bytes, not {len(sealed)}"
+        )
     view = memoryview(sealed)
     marker, epoch = _PREFIX.unpack_from(view)
     if marker != PART_MARKER:
-        raise SealBroken("a sealed part of a manifest has an unknown format; a newer dfs may have written it")
+        raise SealBroken("an encrypted manifest part has an unknown format; a newer dfs may have written it")
     manifest = secrets.manifest(epoch)
     context = _part_context(epoch, cluster_id, key, version_id, part)
     seed = bytes(view[_PREFIX.size : _PREFIX.size + SEED_BYTES])
     try:
         return AESGCM(_part_secret(manifest, context, seed)).decrypt(_NONCE, view[_PREFIX.size + SEED_BYTES :], context)
     except InvalidTag:
-        raise SealBroken(f"part {part} of a manifest of {key!r} does not open") from None
+        raise SealBroken(f"part {part} of a manifest of {key!r} cannot be decrypted") from None
 
 
-_LOG_KEY = "‛log"  # in place of a key
+_LOG_KEY = "‛log"  # takes the place of the file key when a log entry is encrypted
 
 
 def seal_log_entry(plain: bytes, *, secrets: ClusterSecrets, cluster_id: ClusterId, index: int, term: int) -> bytes:
-    """Encrypt the data of a log entry for a witness, as part 0 of a manifest whose version is its place in the log."""
-    place = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
+    """Encrypt a log entry's data for a witness, like a manifest head whose version id is the entry's index and term."""
+    position = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
     return seal_manifest_part(
-        plain, secrets=secrets, epoch=secrets.current, cluster_id=cluster_id, key=_LOG_KEY, version_id=place, part=0
+        plain, secrets=secrets, epoch=secrets.current, cluster_id=cluster_id, key=_LOG_KEY, version_id=position, part=0
     )
 
 
 def open_log_entry(sealed: bytes, *, secrets: ClusterSecrets, cluster_id: ClusterId, index: int, term: int) -> bytes:
-    """Decrypt what a witness has of this entry. SealBroken: it is another one, or was changed."""
-    place = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
-    return open_manifest_part(sealed, secrets=secrets, cluster_id=cluster_id, key=_LOG_KEY, version_id=place, part=0)
+    """Decrypt a log entry received from a witness. Raises SealBroken if it was modified or is a different entry."""
+    position = VersionId(index.to_bytes(8, "big") + term.to_bytes(8, "big"))
+    return open_manifest_part(sealed, secrets=secrets, cluster_id=cluster_id, key=_LOG_KEY, version_id=position, part=0)
 
 
 def content_token(content_hash: bytes, secrets: ClusterSecrets, epoch: int) -> bytes:
-    """A keyed hash by which the catalog finds equal content: 32 bytes, useless without the secret.
+    """Return the 32-byte keyed hash by which the catalog finds equal content. It reveals nothing without the secret.
 
-    Store it with the current epoch; look up all `content_tokens`.
+    Store the token of the current epoch, but search for all `content_tokens`.
     """
     return blake3(content_hash, key=secrets.token(epoch)).digest()
 
 
 def content_tokens(content_hash: bytes, secrets: ClusterSecrets) -> tuple[bytes, ...]:
-    """The tokens of this content in all known epochs, newest first."""
+    """Return the content tokens of `content_hash` for all known epochs, newest first."""
     return tuple(content_token(content_hash, secrets, epoch) for epoch in sorted(secrets.epochs, reverse=True))
 
 
@@ -193,10 +198,10 @@ def _chunk_header(epoch: int, cluster_id: ClusterId) -> bytes:
 
 
 def _part_context(epoch: int, cluster_id: ClusterId, key: str, version_id: VersionId, part: int) -> bytes:
-    """The cluster, key, version and part, each with its length in front."""
+    """Build the associated data of a manifest part: the epoch, then cluster, key, version and part, length-prefixed."""
     name, cluster, version = key.encode(), cluster_id.digest, version_id.digest
     before = _BEFORE_KEY.pack(PART_MARKER, epoch, len(cluster), cluster, len(name))
-    return before + name + _BEHIND_KEY.pack(len(version), version, 4, part)
+    return before + name + _AFTER_KEY.pack(len(version), version, 4, part)
 
 
 def _seed(manifest: bytes, context: bytes, plain: bytes) -> bytes:

@@ -6,13 +6,14 @@
     ├── token secret         key of the content tokens by which `b3:<hash>` finds a version (seal.py)
     ├── snapshot secret      key of the hash that gives the secret of each snapshot's root (recovery.py)
     ├── authority seed       private key of the recovery authority (recovery.py)
+    ├── access secret        key of the hash that gives the secret of each S3 access key (access_keys.py)
     └── hash                 identifies the secret in the log without revealing it
 
-The derivation is BLAKE3's derive_key with the contexts below, which are part of the format and never change. A rotation
-adds an epoch and makes it current. Older epochs are kept, since their data must stay readable.
+Secrets are derived with BLAKE3's derive_key and the contexts below, which are part of the format and must never change.
+A rotation adds an epoch and makes it current. Older epochs are kept, since their data must stay readable.
 
-Secrets are stored as one document: "dfsK1", then msgpack with a check value, so that a damaged file is refused instead
-of being used for new chunks. Reprs show epoch numbers, never a secret.
+The secrets are stored as one document: "dfsK1", then msgpack with a checksum, so that a damaged file is rejected
+instead of being used for new chunks. Reprs show epoch numbers, never a secret.
 """
 
 from __future__ import annotations
@@ -60,14 +61,16 @@ class ClusterSecrets:
 
     epochs: Mapping[int, bytes]
     current: int
-    _known: dict[tuple[str, int], bytes] = field(default_factory=dict, init=False, repr=False, compare=False)
+    _derived_cache: dict[tuple[str, int], bytes] = field(default_factory=dict, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         if not 0 < len(self.epochs) <= EPOCHS_MAX:
-            raise InvalidInput(f"a cluster has 1 to {EPOCHS_MAX} secret epochs, not {len(self.epochs)}")
+            raise InvalidInput(f"a cluster must have 1 to {EPOCHS_MAX} secret epochs, not {len(self.epochs)}")
         for number, secret in self.epochs.items():
             if not FIRST_EPOCH <= number <= EPOCH_MAX or type(secret) is not bytes or len(secret) != SECRET_BYTES:
-                raise InvalidInput(f"a cluster secret is {SECRET_BYTES} bytes under an epoch from {FIRST_EPOCH} on")
+                raise InvalidInput(
+                    f"a cluster secret must have {SECRET_BYTES} bytes and an epoch of at least {FIRST_EPOCH}"
+                )
         if self.current not in self.epochs:
             raise InvalidInput(f"the current epoch {self.current} has no secret")
         object.__setattr__(self, "epochs", MappingProxyType(dict(sorted(self.epochs.items()))))
@@ -77,71 +80,71 @@ class ClusterSecrets:
 
     @classmethod
     def generate(cls, random_bytes: Callable[[int], bytes]) -> ClusterSecrets:
-        """The secrets of a new cluster. Simulations pass a seeded `random_bytes`."""
+        """Generate the secrets of a new cluster. Simulations pass a seeded `random_bytes`."""
         return cls({FIRST_EPOCH: random_bytes(SECRET_BYTES)}, FIRST_EPOCH)
 
     def convergence(self, epoch: int) -> bytes:
-        """The convergence secret. SealBroken: the epoch is unknown."""
+        """Return the secret from which chunk secrets are derived. Raises SealBroken if the epoch is unknown."""
         return self._derived(_CONVERGENCE, epoch)
 
     def manifest(self, epoch: int) -> bytes:
-        """The manifest secret. SealBroken: the epoch is unknown."""
+        """Return the secret from which manifest secrets are derived. Raises SealBroken if the epoch is unknown."""
         return self._derived(_MANIFEST, epoch)
 
     def token(self, epoch: int) -> bytes:
-        """The content token secret. SealBroken: the epoch is unknown."""
+        """Return the key for content tokens (keyed file hashes). Raises SealBroken if the epoch is unknown."""
         return self._derived(_TOKEN, epoch)
 
     def snapshot(self, epoch: int) -> bytes:
-        """The snapshot secret. SealBroken: the epoch is unknown."""
+        """Return the secret that protects the roots of catalog snapshots. Raises SealBroken if the epoch is unknown."""
         return self._derived(_SNAPSHOT, epoch)
 
     def authority_seed(self, epoch: int) -> bytes:
-        """The private key of the epoch's recovery authority. SealBroken: the epoch is unknown."""
+        """Return the private key of the epoch's recovery authority. Raises SealBroken if the epoch is unknown."""
         return self._derived(_AUTHORITY, epoch)
 
     def access(self, epoch: int) -> bytes:
-        """The secret that access keys' secrets are derived from. SealBroken: the epoch is unknown."""
+        """Return the secret from which S3 secret access keys are derived. Raises SealBroken if the epoch is unknown."""
         return self._derived(_ACCESS, epoch)
 
     def hash(self, epoch: int) -> bytes:
-        """The hash of the secret in the log: 32 bytes. SealBroken: the epoch is unknown."""
+        """Return the 32-byte hash that identifies the epoch's secret in the log. Raises SealBroken if it is unknown."""
         return self._derived(_HASH, epoch)
 
     def _derived(self, context: str, epoch: int) -> bytes:
-        derived = self._known.get((context, epoch))
+        derived = self._derived_cache.get((context, epoch))
         if derived is None:
             secret = self.epochs.get(epoch)
             if secret is None:
-                raise SealBroken(f"sealed under secret epoch {epoch}, which this node does not hold")
-            derived = self._known[context, epoch] = blake3(secret, derive_key_context=context).digest()
+                raise SealBroken(f"encrypted with secret epoch {epoch}, which this node does not hold")
+            derived = self._derived_cache[context, epoch] = blake3(secret, derive_key_context=context).digest()
         return derived
 
     def encode(self) -> bytes:
-        """The document to store. It contains the secrets in clear."""
+        """Encode the secrets as a document to store on disk. The result is not encrypted."""
         epochs = list(self.epochs.items())
-        return MARKER + msgspec.msgpack.encode(_Document(self.current, epochs, _check_value(self.current, epochs)))
+        return MARKER + msgspec.msgpack.encode(_Document(self.current, epochs, _checksum(self.current, epochs)))
 
     @classmethod
     def decode(cls, document: bytes) -> ClusterSecrets:
-        """Decode a secrets document. InvalidInput: it is damaged or unknown; the message contains no secrets.
+        """Decode a secrets document. Trailing zeros are ignored, since a file may have the wrong size.
 
-        Zeros may follow, as in a file with a wrong size.
+        Raises InvalidInput if the document is damaged or of an unknown format. The message never contains a secret.
         """
         if not document.startswith(MARKER):
-            raise InvalidInput("the secrets document is damaged or of a newer dfs")
+            raise InvalidInput("the secrets document is damaged or was written by a newer dfs")
         least = len(document.rstrip(b"\0"))
-        for end in range(least, min(len(document), least + _CHECK_BYTES) + 1):  # its check may end with zeros itself
+        for end in range(least, min(len(document), least + _CHECK_BYTES) + 1):  # the checksum itself may end in zeros
             with suppress(msgspec.DecodeError):
                 found = _decoder.decode(memoryview(document)[len(MARKER) : end])
                 break
         else:
             raise InvalidInput("the secrets document is damaged")
-        if found.check != _check_value(found.current, found.epochs) or len(dict(found.epochs)) != len(found.epochs):
+        if found.check != _checksum(found.current, found.epochs) or len(dict(found.epochs)) != len(found.epochs):
             raise InvalidInput("the secrets document is damaged")
         return cls(dict(found.epochs), found.current)
 
 
-def _check_value(current: int, epochs: list[tuple[int, bytes]]) -> bytes:
+def _checksum(current: int, epochs: list[tuple[int, bytes]]) -> bytes:
     body = msgspec.msgpack.encode([current, epochs])
     return blake3(body, derive_key_context=_CHECK).digest(length=_CHECK_BYTES)

@@ -1,4 +1,4 @@
-"""The signed name of a node or an operator: others can pass it on, and nobody else can change it."""
+"""Signed names of nodes and operators. Any member can forward such a record, but only its owner can change it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _HEAD = struct.Struct(">5s32sQ")  # marker, raw public key, sequence
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
-    """A member's name, signed by it. Created by `signed` or `decode`, which both check it."""
+    """A member's name, signed by that member. Create it with `signed` or `decode`, which validate it."""
 
     node: NodeId
     name: str
@@ -26,15 +26,15 @@ class NameRecord:
 
     @classmethod
     def signed(cls, identity: Identity, name: str, sequence: int) -> NameRecord:
-        """Sign `identity`'s own name. A record with a higher sequence replaces this one."""
+        """Sign the name of `identity`. A record with a higher `sequence` replaces this record."""
         if len(name.encode()) > NODE_NAME_BYTES_MAX:
-            raise InvalidInput(f"a name has at most {NODE_NAME_BYTES_MAX} bytes")
+            raise InvalidInput(f"a name can have at most {NODE_NAME_BYTES_MAX} bytes")
         unsigned = _HEAD.pack(MARKER, identity.public_key, sequence) + name.encode()
         return cls(identity.node_id, name, sequence, unsigned + identity.sign(_PURPOSE, unsigned))
 
     @classmethod
     def decode(cls, data: bytes) -> NameRecord:
-        """Decode and verify a record. InvalidInput: it is malformed, or the signature is wrong."""
+        """Decode and verify a record. Raises InvalidInput if it is malformed or the signature is wrong."""
         size = len(data) - _HEAD.size - SIGNATURE_BYTES
         if not 0 <= size <= NODE_NAME_BYTES_MAX or not data.startswith(MARKER):
             raise InvalidInput("not a name record")
@@ -44,5 +44,5 @@ class NameRecord:
         try:
             name = unsigned[_HEAD.size :].decode()
         except UnicodeDecodeError:
-            raise InvalidInput("a name is UTF-8") from None
+            raise InvalidInput("a name must be valid UTF-8") from None
         return cls(node_id_of_public_key(public_key), name, sequence, data)

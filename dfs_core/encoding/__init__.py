@@ -1,1 +1,1 @@
-"""Frames, messages and log entries as bytes."""
+"""The wire and log formats: frames, messages, log commands and their codecs."""

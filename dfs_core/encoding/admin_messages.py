@@ -1,4 +1,7 @@
-"""Less frequent requests of clients: folders, health, layout, workers, checks, links, secrets and snapshots."""
+"""The less frequent client requests: folders, health, workers, scrub, layout, connections, secrets and S3 access.
+
+They are separate from `control_messages`, so that short CLI commands need not import them.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from dfs_core.limits import BAN_S_DEFAULT
 
 
 class FolderTotal(msgspec.Struct, frozen=True):
-    """The number and size of all files below a folder. `folder` ends with a slash; empty: everything."""
+    """The number and total size of all files below a folder. `folder` ends with a slash, or is empty for all files."""
 
     folder: str
     files: int
@@ -21,7 +24,11 @@ class FolderTotal(msgspec.Struct, frozen=True):
 
 
 class FoldersSummed(Message, frozen=True, tag="folders_summed"):
-    """`after`: where the next request continues; empty at the end. `stale`: no leader confirmed the totals."""
+    """The response to SumFolders: one page of folder totals.
+
+    `after` is where the next request continues, and is empty at the end. `stale` is true if no leader confirmed the
+    totals.
+    """
 
     totals: list[FolderTotal]
     after: str
@@ -29,10 +36,10 @@ class FoldersSummed(Message, frozen=True, tag="folders_summed"):
 
 
 class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
-    """How large are the folders directly in `folder` (ending with a slash, or empty)? Its own files count as `folder`.
+    """A request for the size of each folder directly in `folder`, which ends with a slash or is empty.
 
-    A request counts the next keys behind `after`, so a folder may get a part of its total from each of several answers.
-    `at_ms`: as in `ListKeys`.
+    Files directly in `folder` are counted under `folder` itself. Each request counts the next batch of keys after
+    `after`, so a folder's total may be spread over several responses. `at_ms` is a point in time, as in `ListKeys`.
     """
 
     folder: str = ""
@@ -43,14 +50,14 @@ class SumFolders(ClientRequest, frozen=True, tag="sum_folders"):
 
 
 class KeyChange(msgspec.Struct, frozen=True):
-    """A key at two moments, with hashes. None: it did not exist."""
+    """The versions of a key at two points in time, with hashes. A side is None if the key did not exist then."""
 
     before: KeyEntry | None
     now: KeyEntry | None
 
 
 class ChangesListed(Message, frozen=True, tag="changes_listed"):
-    """`after`: where the next page begins; empty on the last page."""
+    """The response to ListChanges: one page of changes. `after` starts the next page, and is empty on the last."""
 
     changes: list[KeyChange]
     after: str
@@ -58,9 +65,10 @@ class ChangesListed(Message, frozen=True, tag="changes_listed"):
 
 
 class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
-    """The keys that begin with `prefix`, behind `after`, and differ between two moments; at most `limit`, sorted.
+    """A request for the keys that begin with `prefix` and differ between two points in time.
 
-    `from_ms`, `to_ms`: as `at_ms` in `ListKeys`; `to_ms` 0: the present.
+    The response has at most `limit` keys after `after`, sorted. `from_ms` and `to_ms` work like `at_ms` in `ListKeys`;
+    a `to_ms` of 0 means now.
     """
 
     prefix: str
@@ -76,32 +84,32 @@ class ListChanges(ClientRequest, frozen=True, tag="list_changes"):
 
 
 class HealthReport(msgspec.Struct, frozen=True):
-    """Report `number` of the leader of `term`.
+    """The leader's report on the copies of all chunks. `number` orders the reports within the leader's `term`.
 
-    Copies count if their node is reachable and not out.
+    A copy is counted if its node is reachable and not out.
     """
 
-    state: str = ""  # HEALTHY | DEGRADED | AT RISK | LOST; empty: no report yet
+    state: str = ""  # HEALTHY | DEGRADED | AT RISK | LOST; empty if there is no report yet
     reasons: list[str] = []
     term: int = 0
     number: int = 0
-    chunks: int = 0  # with references, as far as they are counted
+    chunks: int = 0  # referenced chunks counted so far
     bytes: int = 0
-    copies_found: list[int] = []  # position: number of copies; value: number of chunks
-    under_chunks: int = 0  # fewer copies than wanted, including chunks without any
+    copies_found: list[int] = []  # index: number of copies; value: number of chunks
+    under_chunks: int = 0  # under-replicated chunks, including those without any copy
     under_bytes: int = 0
-    absent_chunks: int = 0  # no reachable copy, but an absent node may have one
-    lost_chunks: int = 0  # no copy, and no absent node could have one
+    absent_chunks: int = 0  # no reachable copy, but an offline node may have one
+    lost_chunks: int = 0  # no copy, and no offline node could have one
     surplus_copies: int = 0  # copies on nodes where they do not belong
-    unknown_chunks: int = 0  # held, but without references
+    unknown_chunks: int = 0  # orphans: held by a node, but not referenced
     unknown_bytes: int = 0
-    uncounted_buckets: int = 0  # of 4,096, not counted since this leader was elected
+    uncounted_buckets: int = 0  # partitions (of 4,096) not counted since this leader was elected
     repair: Repair = Repair()
     vaults: VaultCover = VaultCover()
 
 
 class HealthItem(msgspec.Struct, frozen=True):
-    """A version with missing copies: `short` of its `chunks` have too few, the worst of them has `copies`."""
+    """An under-replicated version: `short` of its `chunks` have too few copies, and the worst has `copies`."""
 
     key: str
     version: int
@@ -109,32 +117,33 @@ class HealthItem(msgspec.Struct, frozen=True):
     chunks: int
     short: int
     copies: int
-    lost: int = 0  # chunks without a copy, which no absent node could have
+    lost: int = 0  # chunks without a copy, which no offline node could have
 
 
 class ShareHealth(Message, frozen=True, tag="share_health"):
-    """The leader's report. One-way."""
+    """A one-way message with which the leader sends its health report to another node."""
 
     report: HealthReport
     senders = FULL
 
 
 class ItemsListed(Message, frozen=True, tag="items_listed"):
-    """`items` by key and version. `key` and `version`: where the next page begins; an empty key on the last page.
+    """One page of under-replicated versions, sorted by key and version.
 
-    A page may be empty without being the last, because a reply looks at a limited number of versions.
+    `key` and `version` say where the next page begins; `key` is empty on the last page. A page may be empty without
+    being the last, because each request examines a limited number of versions.
     """
 
     items: list[HealthItem]
     key: str
     version: int
-    wanted: int  # copies
+    wanted: int  # target number of copies
 
 
 class AskItems(Message, frozen=True, tag="ask_items"):
-    """Versions with missing copies, behind this key and version. Answered by the leader.
+    """A request to the leader for the under-replicated versions after this `key` and `version`.
 
-    `only_on`: a node id; versions with chunks that no other reachable node has.
+    If `only_on` is a node id, it instead lists the versions with chunks that no other reachable node has.
     """
 
     key: str = ""
@@ -146,9 +155,9 @@ class AskItems(Message, frozen=True, tag="ask_items"):
 
 
 class HealthFound(Message, frozen=True, tag="health_found"):
-    """The newest report on this node, `age_s` old; -1: there is none.
+    """The cluster's health as one node sees it: the leader's newest report, and the node's conclusion from it.
 
-    `state` and `reasons`: the node's current conclusion from it.
+    `age_s` is the age of the report, or -1 if there is none. `state` and `reasons` are the node's current conclusion.
     """
 
     report: HealthReport
@@ -158,14 +167,14 @@ class HealthFound(Message, frozen=True, tag="health_found"):
 
 
 class GetHealth(ClientRequest, frozen=True, tag="get_health"):
-    """Request the health of all chunks."""
+    """A request for the health of the cluster."""
 
     reply = HealthFound
     right = "read"
 
 
 class ListItems(ClientRequest, frozen=True, tag="list_items"):
-    """As AskItems, for clients of any full node."""
+    """A client's request for the under-replicated versions after this `key` and `version`. Any full node accepts it."""
 
     key: str = ""
     version: int = 0
@@ -175,7 +184,7 @@ class ListItems(ClientRequest, frozen=True, tag="list_items"):
 
 
 class HealthChanged(Message, frozen=True, tag="health_changed"):
-    """The state of the cluster has changed. An event."""
+    """An event: the health state of the cluster has changed from `before` to `state`."""
 
     before: str
     state: str
@@ -186,9 +195,9 @@ class HealthChanged(Message, frozen=True, tag="health_changed"):
 
 
 class FileMended(Message, frozen=True, tag="file_mended"):
-    """Of the version's `chunks`, `mended` were restored and `missing` still have no reachable copy.
+    """The result of repairing a version from a local file: `mended` of its `chunks` were restored.
 
-    For missing chunks, the sent file had other content there, or was too short.
+    `missing` chunks still have no reachable copy, because the file had different content there or was too short.
     """
 
     key: str
@@ -199,23 +208,23 @@ class FileMended(Message, frozen=True, tag="file_mended"):
 
 
 class MendFile(ClientRequest, frozen=True, tag="mend_file"):
-    """Restore the lost chunks of this version from its bytes, which follow on the stream."""
+    """A request to restore the lost chunks of a version from the file's content, which follows on the stream."""
 
     key: str
-    version: int = 0  # 0: the current one
+    version: int = 0  # 0 for the current version
     reply = FileMended
     right = "store"
 
 
 class VersionsGivenUp(Message, frozen=True, tag="versions_given_up"):
-    """These versions of `key` were deleted; the other requested ones were not."""
+    """The response to GiveUpVersions: the versions of `key` that were deleted. Any other requested version was kept."""
 
     key: str
     versions: list[int]
 
 
 class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
-    """Delete these versions of `key` permanently, whatever the retention policy says, except the current one."""
+    """A request to delete versions of `key` permanently, regardless of retention. The current version is kept."""
 
     key: str
     versions: list[int]
@@ -226,44 +235,44 @@ class GiveUpVersions(ClientRequest, frozen=True, tag="give_up_versions"):
 
 
 class WorkerStatus(Message, frozen=True, tag="worker_status"):
-    """A background worker of the answering node.
+    """The status of one background worker of a node.
 
-    `waiting`: known waiting items. Rates are over the last seconds. `detail`: for display.
+    `waiting` is the number of items known to be queued. Rates cover the last few seconds. `detail` is text for display.
     """
 
     name: str
     state: str  # busy | resting | idle | paused | stopped
-    paused: bool  # the requested state; the current step ends first
-    pace: float  # rest time as a multiple of work time
+    paused: bool  # a pause was requested; the current step finishes first
+    pace: float  # throttle: rest time as a multiple of work time
     waiting: int
-    oldest_s: float  # age of the oldest waiting item; -1: none, or unknown
-    done: int  # since the node's start
+    oldest_s: float  # age of the oldest waiting item; -1 if there is none or it is unknown
+    done: int  # items done since the node started
     done_bytes: int
     rate: float  # items per second
     rate_bytes: float
-    last_error: str = ""  # empty: none yet
-    last_error_s: float = -1.0  # since then
+    last_error: str = ""  # empty if there was none
+    last_error_s: float = -1.0  # seconds since that error
     detail: str = ""
 
 
 class WorkersListed(Message, frozen=True, tag="workers_listed"):
-    """All background workers of the answering node."""
+    """The response to GetWorkers: the status of every background worker of the node."""
 
     workers: list[WorkerStatus]
 
 
 class GetWorkers(ClientRequest, frozen=True, tag="get_workers"):
-    """Request the background workers of this node."""
+    """A request for the status of the node's background workers."""
 
     reply = WorkersListed
     right = "read"
 
 
 class SetWorker(ClientRequest, frozen=True, tag="set_worker"):
-    """Pause or resume a worker of this node, or set its pace or hours. This holds across restarts.
+    """A request to pause, resume, throttle or schedule one of the node's workers. The change survives restarts.
 
-    `action`: pause, resume, pace or hours. `pace` and `hours` are used with the action of that name. `hours`: like 1-6
-    or 22-6, or any.
+    `action` is "pause", "resume", "pace" or "hours". The fields `pace` and `hours` are used by the action of the same
+    name. `hours` is a range of hours of the day such as "1-6" or "22-6", or "any".
     """
 
     name: str
@@ -274,7 +283,7 @@ class SetWorker(ClientRequest, frozen=True, tag="set_worker"):
 
 
 class WorkerReported(Message, frozen=True, tag="worker_reported"):
-    """The state of a worker has changed. An event, at most one per second and worker."""
+    """An event: the status of a worker has changed. Sent at most once per second for each worker."""
 
     worker: WorkerStatus
 
@@ -283,43 +292,43 @@ class WorkerReported(Message, frozen=True, tag="worker_reported"):
 
 
 class ScrubStatus(Message, frozen=True, tag="scrub_status"):
-    """The node's current check of all its chunks, and the result of the last one.
+    """The progress of a node's current scrub pass, which checks all its chunks, and the result of the last pass.
 
-    `elapsed_s` counts while the node runs; a check should take at most `period_s`. `late`: it takes much longer.
-    `hurried`: it runs without long rests, on request.
+    `elapsed_s` counts only while the node runs. A pass should take at most `period_s`, and `late` is true if it takes
+    much longer. `hurried` is true if it runs without long pauses because a user requested it.
     """
 
     checked: int
     total: int
-    damaged: int  # in this check
-    missing: int  # missing files at the end of the last check
+    damaged: int  # damaged chunks found in this pass
+    missing: int  # chunk files that were missing at the end of the last pass
     elapsed_s: float
     period_s: float
     late: bool
     hurried: bool
-    tours: int  # completed checks
-    last_checked: int = 0  # in the last check
+    tours: int  # completed scrub passes
+    last_checked: int = 0  # chunks checked in the last pass
     last_damaged: int = 0
-    catalog: str = ""  # damage of the catalog, found at the end of the last check; empty: none
+    catalog: str = ""  # damage to the catalog, found at the end of the last pass; empty if none
 
 
 class GetScrub(ClientRequest, frozen=True, tag="get_scrub"):
-    """Request the progress of checking this node's chunks."""
+    """A request for the progress of the node's current scrub pass."""
 
     reply = ScrubStatus
     right = "read"
 
 
 class StartScrub(ClientRequest, frozen=True, tag="start_scrub"):
-    """Check all chunks of this node now."""
+    """A request to scrub all chunks of the node now."""
 
     reply = ScrubStatus
 
 
 class RepairStarted(Message, frozen=True, tag="repair_started"):
-    """`hurried`: nodes that started their repairs (hex ids); `silent`: nodes that did not answer.
+    """The result of starting repairs: the nodes that started them (`hurried`) or did not respond (`silent`).
 
-    `workers`: the repair workers of the answering node.
+    Nodes are given as hex ids. `workers` are the repair workers of the responding node.
     """
 
     hurried: list[str]
@@ -328,16 +337,17 @@ class RepairStarted(Message, frozen=True, tag="repair_started"):
 
 
 class StartRepair(ClientRequest, frozen=True, tag="start_repair"):
-    """Start all waiting repairs on every node, and a full audit on the leader."""
+    """A request to start all pending repairs on every node, and a full audit on the leader."""
 
     reply = RepairStarted
 
 
 class KeyVerified(Message, frozen=True, tag="key_verified"):
-    """The result of reading every copy of this version's chunks. Damaged and missing copies are being replaced.
+    """The result of reading every copy of a version's chunks. Damaged and missing copies are being replaced.
 
-    `good`, `damaged` and `missing` count copies; a copy is missing if its placed holder does not have it.
-    `unreachable`: copies on placed holders that did not answer. `lost`: chunks without a good copy on the others.
+    `good`, `damaged` and `missing` count copies; a copy is missing if a node that should hold it does not.
+    `unreachable` counts the copies on such nodes that did not respond. `lost` counts the chunks without a good copy on
+    any node that responded.
     """
 
     key: str
@@ -351,14 +361,14 @@ class KeyVerified(Message, frozen=True, tag="key_verified"):
 
 
 class VerifyProgressed(Message, frozen=True, tag="verify_progressed"):
-    """Interim message of VerifyKey: chunks that are done."""
+    """A progress message during VerifyKey: `done` of `total` chunks are verified."""
 
     done: int
     total: int
 
 
 class VerifyKey(ClientRequest, frozen=True, tag="verify_key"):
-    """Read and hash every copy of this version's chunks on its holders. `version` 0: the current one."""
+    """A request to read and hash every copy of a version's chunks. `version` is 0 for the current version."""
 
     key: str
     version: int = 0
@@ -370,10 +380,10 @@ class VerifyKey(ClientRequest, frozen=True, tag="verify_key"):
 
 
 class LayoutNode(msgspec.Struct, frozen=True):
-    """A node in the layout. Ids are in hex.
+    """One node in the cluster's layout, with its capacity and usage. `node` is its id in hex.
 
-    `chunks` and `bytes`: what it holds by its last report, -1: no report. `placed_bytes`: what it should hold.
-    `held_chunks`: referenced chunks that it holds, -1: unknown.
+    `chunks` and `bytes` are what it holds according to its last report, or -1 without a report. `placed_bytes` is what
+    it should hold. `held_chunks` is the number of referenced chunks that it holds, or -1 if unknown.
     """
 
     node: str
@@ -387,13 +397,15 @@ class LayoutNode(msgspec.Struct, frozen=True):
     placed_bytes: int
     held_chunks: int = -1
     name: str = ""  # as in PeerStatus
-    away_s: float = 0.0  # for how long it may be away without being missed
+    away_s: float = 0.0  # how long an intermittent node may be offline; 0 for other nodes
     witness: bool = False  # a vault that may vote
 
 
 class LayoutFound(Message, frozen=True, tag="layout_found"):
-    """The layout at log index `revision`. `usable_bytes`: space for files in `copies` copies. `stored_bytes`: one
-    copy of all files.
+    """The cluster's layout at log index `revision`: its nodes, number of copies and capacity.
+
+    `usable_bytes` is the space for files if each has `copies` copies. `stored_bytes` is the size of one copy of all
+    files.
     """
 
     revision: int
@@ -406,7 +418,7 @@ class LayoutFound(Message, frozen=True, tag="layout_found"):
 
 
 class GetLayout(Message, frozen=True, tag="get_layout"):
-    """Request the layout. Full nodes ask the leader, which alone knows `held_chunks`."""
+    """A request for the layout. Full nodes forward it to the leader, since only the leader knows `held_chunks`."""
 
     reply = LayoutFound
     right = "read"
@@ -414,13 +426,16 @@ class GetLayout(Message, frozen=True, tag="get_layout"):
 
 
 class MemberChange(msgspec.Struct, frozen=True):
-    """Changes of `node` (hex). None: unchanged. `state`: joined, draining or removed."""
+    """The changes to make to member `node` (a hex id). A field that is None stays unchanged.
+
+    `state` is "joined", "draining" or "removed".
+    """
 
     node: str
     zone: str | None = None
     capacity: int | None = None
     state: str | None = None
-    away_s: float | None = None  # for how long it may be away without being missed
+    away_s: float | None = None  # how long it may be offline as an intermittent node
     witness: bool | None = None  # whether a vault may vote
 
 
@@ -433,10 +448,10 @@ class NodeBytes(msgspec.Struct, frozen=True):
 
 
 class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
-    """The effects of a change. Chunks and bytes are estimates from a sample unless `exact`.
+    """The predicted effect of a layout change. Chunks and bytes are estimated from a sample unless `exact` is true.
 
-    `refused`: why the change is not possible, or only with force; empty if it is. `storing_after`: nodes that would
-    store chunks; -1: sent by an older node.
+    `refused` explains why the change is impossible or needs force, and is empty if it is allowed. `storing_after` is
+    the number of nodes that would store chunks, or -1 from an older node.
     """
 
     revision: int
@@ -455,7 +470,7 @@ class LayoutPreviewed(Message, frozen=True, tag="layout_previewed"):
 
 
 class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):
-    """Preview these changes together. `copies` 0: unchanged. Nothing is changed."""
+    """A request to preview these layout changes together, without making them. `copies` is 0 to keep the setting."""
 
     changes: list[MemberChange]
     copies: int = 0
@@ -464,9 +479,10 @@ class PreviewLayout(ClientRequest, frozen=True, tag="preview_layout"):
 
 
 class ChangeLayout(ClientRequest, frozen=True, tag="change_layout"):
-    """Make these changes, each as a log entry. Refused if the layout is not at `revision` any more (0: any).
+    """A request to make these layout changes, each as one log entry.
 
-    To remove a node, use RemoveMember; to change the copies, the setting.
+    It is refused if the layout is no longer at `revision`; 0 accepts any revision. Use RemoveMember to remove a node,
+    and the setting `copies` to change the number of copies.
     """
 
     changes: list[MemberChange]
@@ -474,14 +490,15 @@ class ChangeLayout(ClientRequest, frozen=True, tag="change_layout"):
     reply = Done
 
 
-# -- links
+# -- connections
 
 
 class MemberExamined(msgspec.Struct, frozen=True):
-    """How the answering node and another one reach each other.
+    """The result of a connectivity check between the responding node and one other node.
 
-    `error`: why there is no link; `no_way_back`: why the other one cannot dial the answering node. `ahead_ms`: by how
-    much its clock is ahead. Not `asked`: it runs a dfs that cannot answer this.
+    `error` explains why there is no connection, and `no_way_back` why the other node cannot connect to the responding
+    node. `ahead_ms` is how far the other node's clock is ahead. `asked` is false if the other node could not be
+    queried, for example because its dfs is too old.
     """
 
     node: str
@@ -490,28 +507,28 @@ class MemberExamined(msgspec.Struct, frozen=True):
     no_way_back: str = ""
     ahead_ms: int = 0
     asked: bool = False
-    away_s: float = 0.0  # for how long it may be away without being missed
-    often_away: bool = False  # it was out and came back several times in the last two weeks
-    forwarded: str = ""  # the only address at which it reaches the answering node, if the router gave that one
+    away_s: float = 0.0  # how long an intermittent node may be offline; 0 for other nodes
+    often_away: bool = False  # it was marked out and returned several times in the last two weeks
+    forwarded: str = ""  # set if it reaches the responding node only at this address, which the router forwards
 
 
 class ClusterExamined(Message, frozen=True, tag="cluster_examined"):
-    """The other nodes of the cluster."""
+    """The response to ExamineCluster: a connectivity check for each other node."""
 
     members: list[MemberExamined]
 
 
 class ExamineCluster(ClientRequest, frozen=True, tag="examine_cluster"):
-    """Let every other node dial this one, and compare the clocks. Takes some seconds."""
+    """A request to make every other node connect to this node, and to compare their clocks. Takes a few seconds."""
 
     reply = ClusterExamined
     right = "read"
 
 
 class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
-    """Give a running node another name. `node`: its name, its id or the beginning of it.
+    """A request to rename a running node. `node` is its name, its id or a prefix of its id.
 
-    Refused: another member has the name, or the node's program is too old for names.
+    It is refused if another member has the new name, or if the node's dfs is too old to support names.
     """
 
     node: str
@@ -520,14 +537,14 @@ class RenameNode(ClientRequest, frozen=True, tag="rename_node"):
 
 
 class DisconnectPeer(ClientRequest, frozen=True, tag="disconnect_peer"):
-    """Close the links of the answering node to this member (hex id). They are dialled again at once."""
+    """A request that the node close its connections to a member (a hex id). It reconnects immediately."""
 
     node: str
     reply = Done
 
 
 class BanPeer(ClientRequest, frozen=True, tag="ban_peer"):
-    """Make the answering node refuse this member and not dial it, for `for_s` or until its restart."""
+    """A request that the node neither accept nor open connections to a member, for `for_s` or until it restarts."""
 
     node: str
     for_s: float = BAN_S_DEFAULT
@@ -535,7 +552,7 @@ class BanPeer(ClientRequest, frozen=True, tag="ban_peer"):
 
 
 class AllowPeer(ClientRequest, frozen=True, tag="allow_peer"):
-    """End the ban of this member on the answering node, and dial it at once."""
+    """A request that the node lift its ban on a member and connect to it immediately."""
 
     node: str
     reply = Done
@@ -545,8 +562,10 @@ class AllowPeer(ClientRequest, frozen=True, tag="allow_peer"):
 
 
 class SecretEpochEntry(msgspec.Struct, frozen=True):
-    """A secret epoch. `hash`: of its secret (hex). `confirmed`: its sheet is in a safe place; `held`: this node has
-    its secret.
+    """One secret epoch: a period in which one cluster secret encrypts new data.
+
+    `hash` is the hash of its secret, in hex. `confirmed` is true if a user confirmed that its recovery sheet is in a
+    safe place. `held` is true if this node has its secret.
     """
 
     number: int
@@ -556,21 +575,24 @@ class SecretEpochEntry(msgspec.Struct, frozen=True):
 
 
 class SecretEpochsListed(Message, frozen=True, tag="secret_epochs_listed"):
-    """All epochs, the current one last. `stale`: no leader confirmed them."""
+    """All secret epochs, with the current epoch last. `stale` is true if no leader confirmed the list."""
 
     epochs: list[SecretEpochEntry]
     stale: bool
 
 
 class GetSecretEpochs(ClientRequest, frozen=True, tag="get_secret_epochs"):
-    """Request the secret epochs."""
+    """A request for the list of secret epochs."""
 
     reply = SecretEpochsListed
     right = "read"
 
 
 class SecretRotated(Message, frozen=True, tag="secret_rotated"):
-    """Secret epoch `epoch` has begun. `holding`: full nodes with its secret; `waiting`: those that will fetch it."""
+    """The result of rotating the cluster secret: secret epoch `epoch` has begun.
+
+    `holding` are the full nodes that have the new secret, and `waiting` those that will fetch it later.
+    """
 
     epoch: int
     holding: list[str]
@@ -578,14 +600,14 @@ class SecretRotated(Message, frozen=True, tag="secret_rotated"):
 
 
 class RotateSecret(Message, frozen=True, tag="rotate_secret"):
-    """Start a new secret epoch: files stored from then on cannot be read with the older secrets."""
+    """A request to start a new secret epoch. Files stored from then on cannot be read with the older secrets."""
 
     reply = SecretRotated
     senders = LOCAL
 
 
 class SnapshotEntry(msgspec.Struct, frozen=True):
-    """A stored catalog snapshot. `age_s`: in log time. `known`: number of nodes with a pointer to it."""
+    """A stored catalog snapshot. `age_s` is its age in log time, and `known` the number of nodes that point to it."""
 
     number: int
     taken_at: int
@@ -596,7 +618,10 @@ class SnapshotEntry(msgspec.Struct, frozen=True):
 
 
 class SnapshotsListed(Message, frozen=True, tag="snapshots_listed"):
-    """The snapshots, newest last, and the number of nodes that should know them. `stale`: no leader confirmed them."""
+    """The stored catalog snapshots, newest last, and the number of nodes that should have pointers to them.
+
+    `stale` is true if no leader confirmed the list.
+    """
 
     snapshots: list[SnapshotEntry]
     nodes: int
@@ -604,29 +629,38 @@ class SnapshotsListed(Message, frozen=True, tag="snapshots_listed"):
 
 
 class GetSnapshots(ClientRequest, frozen=True, tag="get_snapshots"):
-    """Request the stored catalog snapshots."""
+    """A request for the list of stored catalog snapshots."""
 
     reply = SnapshotsListed
     right = "read"
 
 
 class TakeSnapshot(ClientRequest, frozen=True, tag="take_snapshot"):
-    """Encrypt the catalog and store it as chunks now. The reply is sent once the log refers to them."""
+    """A request to encrypt the catalog and store it as chunks now.
+
+    The response is sent once the log references them.
+    """
 
     reply = SnapshotsListed
 
 
 class LiftForcedHold(ClientRequest, frozen=True, tag="lift_forced_hold"):
-    """Allow collecting and expiry again after a forced recovery. Refused if they are allowed."""
+    """A request to end the GC pause after a forced recovery, so that deletion and expiry resume.
+
+    It is refused if there is no GC pause.
+    """
 
     reply = Done
 
 
-# -- what a vault holds
+# -- a vault's deletion hold
 
 
 class HeldDay(msgspec.Struct, frozen=True):
-    """What was ordered away on one day of the vault's running time. `left_s`: running time until all of it is freed."""
+    """The chunks in a vault's deletion hold that were deleted on one day of its running time.
+
+    `ago_s` is how long ago that day was. `left_s` is the running time until all these chunks are freed.
+    """
 
     ago_s: float
     left_s: float
@@ -635,9 +669,10 @@ class HeldDay(msgspec.Struct, frozen=True):
 
 
 class HeldFound(Message, frozen=True, tag="held_found"):
-    """The chunks that this vault was ordered to delete and still has. `hold_s`: for how long; -1: it has no hold.
+    """The chunks in a vault's deletion hold: the cluster has deleted them, but the vault still keeps them.
 
-    `chunks` and `bytes`: those that were asked for.
+    `hold_s` is the length of the hold, or -1 if the vault has none. `chunks` and `bytes` count only the chunks that
+    match the request.
     """
 
     hold_s: float
@@ -647,9 +682,10 @@ class HeldFound(Message, frozen=True, tag="held_found"):
 
 
 class FindHeld(Message, frozen=True, tag="find_held"):
-    """What does this vault hold, of what was ordered away, and had arrived, after these times? 0: at any time.
+    """A request to count the chunks in a vault's deletion hold, or with `release`, to delete them now.
 
-    The times are of its wall clock. `release`: delete it now. Only a program on the vault's own machine may ask this.
+    It selects chunks that were deleted after `deleted_after_ms` and arrived after `arrived_after_ms`, by the vault's
+    wall clock; 0 means any time. Only a program on the vault's own machine may send it.
     """
 
     deleted_after_ms: int = 0
@@ -659,12 +695,15 @@ class FindHeld(Message, frozen=True, tag="find_held"):
     senders = LOCAL
 
 
-# -- access keys for object storage
+# -- S3 access keys and object lock
 
 
 class AccessEntry(msgspec.Struct, frozen=True):
-    """An access key without its secret. `bucket`: the only one that it may use; empty: all. `can`: "add" for a key that
-    deletes nothing. `prefix` begins all its objects. `made_by`: the operator who created it; empty: nobody, or unknown.
+    """An S3 access key and its permissions, without its secret.
+
+    `bucket` is the only bucket that it may use, or empty for all. `can` is "add" for a key that may not delete
+    anything. It may only use objects whose keys begin with `prefix`. `made_by` is the operator who created it, or empty
+    if it was created on a node's machine or the creator is unknown.
     """
 
     name: str
@@ -678,26 +717,26 @@ class AccessEntry(msgspec.Struct, frozen=True):
 
     @property
     def public(self) -> bool:
-        """Whether this is no key, but something that everyone may read."""
+        """Whether this entry grants public access, rather than being a key to sign requests with."""
         return self.access_key_id.startswith("PUBLIC-")
 
 
 class AccessListed(Message, frozen=True, tag="access_listed"):
-    """All access keys, by name."""
+    """The response to ListAccess: all S3 access keys, sorted by name."""
 
     keys: list[AccessEntry]
     stale: bool
 
 
 class ListAccess(ClientRequest, frozen=True, tag="list_access"):
-    """Who may use the cluster as object storage?"""
+    """A request for the list of S3 access keys."""
 
     reply = AccessListed
     right = "read"
 
 
 class AccessKey(Message, frozen=True, tag="access_key"):
-    """An access key with its secret. Otherwise as `AccessEntry`."""
+    """An S3 access key with its secret. The other fields are as in `AccessEntry`."""
 
     name: str
     access_key_id: str
@@ -712,10 +751,11 @@ class AccessKey(Message, frozen=True, tag="access_key"):
 
 
 class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
-    """Create an access key. Refused: the name is taken, or a node runs an older dfs.
+    """A request to create an S3 access key. It is refused if the name is taken or a node runs an older dfs.
 
-    `public`: not a key to sign with, but a permission of this kind for everyone, which its id names. `access_key_id`
-    and `secret_access_key`: those that programs have already; older nodes ignore them, as their answer shows.
+    If `public` is set, it creates a grant of that kind of public access instead of a key; the kind becomes part of the
+    id. `access_key_id` and `secret_access_key` import existing credentials. Older nodes ignore these two fields, which
+    the caller can see from the response.
     """
 
     name: str
@@ -733,15 +773,16 @@ class CreateAccess(ClientRequest, frozen=True, tag="create_access"):
 
 
 class DeleteAccess(ClientRequest, frozen=True, tag="delete_access"):
-    """Revoke an access key, given by name or id."""
+    """A request to revoke an S3 access key, given by name or id."""
 
     key: str
     reply = Done
 
 
 class FindAccess(Message, frozen=True, tag="find_access"):
-    """The secret and the rights of an access key, for the gateway that checks signatures. `limits`: it knows `can` and
-    `prefix`.
+    """The S3 gateway's request for the secret and permissions of an access key, to check a request's signature.
+
+    `limits` is true if the gateway enforces the restrictions `can` and `prefix`.
     """
 
     access_key_id: str
@@ -751,9 +792,9 @@ class FindAccess(Message, frozen=True, tag="find_access"):
 
 
 class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
-    """Add a removal to a key, also if it is removed already or never existed.
+    """A request to add a tombstone to a key, even if the key is already removed or never existed.
 
-    `expects`: the version that must be current, 0 for none; -1: any.
+    `expects` is the version that must be current, 0 if there must be none, or -1 for no condition.
     """
 
     key: str
@@ -763,9 +804,10 @@ class MarkKeyRemoved(ClientRequest, frozen=True, tag="mark_key_removed"):
 
 
 class LockFound(Message, frozen=True, tag="lock_found"):
-    """The lock of a version. `mode`: "governance", "compliance", or empty. `until_ms`: wall time.
+    """The S3 object lock of a version.
 
-    `hold`: it is locked without an end.
+    `mode` is "governance", "compliance", or empty if there is no retention. `until_ms` is the wall clock time at which
+    the retention ends. `hold` is true for a legal hold, which has no end date.
     """
 
     mode: str
@@ -774,7 +816,7 @@ class LockFound(Message, frozen=True, tag="lock_found"):
 
 
 class FindLock(ClientRequest, frozen=True, tag="find_lock"):
-    """Is this version of a key locked?"""
+    """A request for the S3 object lock of a version."""
 
     version: int
     reply = LockFound
@@ -782,10 +824,10 @@ class FindLock(ClientRequest, frozen=True, tag="find_lock"):
 
 
 class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
-    """Lock a version of a key, so that nobody can delete it before `until_ms`, or change its lock.
+    """A request to set or change the object lock of a version, which prevents its deletion before `until_ms`.
 
-    `mode` as in LockFound; "-" leaves the lock as it is. `hold`: 1 and 0 set and end a lock without an end, -1 neither.
-    `bypass`: a lock in governance mode may be shortened.
+    `mode` is as in LockFound, or "-" to leave the retention unchanged. `hold` is 1 to set a legal hold, 0 to remove it,
+    and -1 to leave it unchanged. `bypass` allows a lock in governance mode to be shortened.
     """
 
     key: str
@@ -798,7 +840,10 @@ class LockKeyVersion(ClientRequest, frozen=True, tag="lock_key_version"):
 
 
 class ForgetVersion(ClientRequest, frozen=True, tag="forget_version"):
-    """Delete a version or removal for ever. The newest one left counts then. `bypass`: also in governance mode."""
+    """A request to delete one version or tombstone permanently. The newest remaining version becomes current.
+
+    With `bypass`, it is deleted even if it is locked in governance mode.
+    """
 
     key: str
     version: int

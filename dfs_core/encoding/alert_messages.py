@@ -1,4 +1,4 @@
-"""Messages about alerts: who is told of problems, and what was sent."""
+"""Messages about alerts: the configured receivers, and the alerts that were sent."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from dfs_core.encoding.message import CLIENTS, FULL, LOCAL, Done, Message
 
 
 class Receiver(Message, frozen=True, tag="alert_receiver"):
-    """Somebody who is told of problems. The one with the highest `changed` counts.
+    """A destination for alerts: a webhook, an ntfy topic or a mail command.
 
-    A webhook or an ntfy topic is known to all full nodes. Of a command, the others know only that `node` has one.
+    When nodes merge their lists, the record with the highest `changed` wins. All full nodes know the address of a
+    webhook or an ntfy topic. For a command, the other nodes know only that `node` has one.
     """
 
     id: str
@@ -23,14 +24,17 @@ class Receiver(Message, frozen=True, tag="alert_receiver"):
 
 
 class Known(msgspec.Struct, frozen=True):
-    """What people know of a problem (`model.alerts.Told`)."""
+    """A problem that receivers were alerted about: the wire form of `model.alerts.ReportedProblem`.
+
+    `level` is its reported severity, and `over` the text to send when it ends.
+    """
 
     level: int
     over: str
 
 
 class AlertSent(msgspec.Struct, frozen=True):
-    """A message that `node` has sent to the receivers."""
+    """An alert that `node` has sent. `told` contains the problems that receivers know about after it, by name."""
 
     number: int
     node: bytes
@@ -41,21 +45,21 @@ class AlertSent(msgspec.Struct, frozen=True):
 
     @property
     def line(self) -> str:
-        """The message as one line of a log."""
-        return f"people were told: {'; '.join(self.text.splitlines())}"
+        """The alert as a single line for an event log."""
+        return f"alert sent: {'; '.join(self.text.splitlines())}"
 
 
 class AlertBook(Message, frozen=True, tag="alert_book"):
-    """All receivers, also removed ones, and the newest messages."""
+    """The alert state that full nodes share: all receivers, including removed ones, and the most recent alerts."""
 
     receivers: list[Receiver] = msgspec.field(default_factory=list)
     sent: list[AlertSent] = msgspec.field(default_factory=list)
 
 
 class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
-    """Add what the answering node does not know yet. It answers with all that it knows.
+    """A request to merge `book` into the receiving node's alert state. The response is the merged state.
 
-    Sent only to nodes whose report contains a sum of their book.
+    It is sent only to nodes whose report contains a checksum of their alert state; older nodes do not support it.
     """
 
     book: AlertBook
@@ -64,14 +68,14 @@ class MergeAlerts(Message, frozen=True, tag="merge_alerts"):
 
 
 class AlertsListed(Message, frozen=True, tag="alerts_listed"):
-    """The receivers without their addresses, and the newest messages, the last one at the end."""
+    """The alert receivers, without their secret addresses, and the most recent alerts, newest last."""
 
     receivers: list[Receiver]
     sent: list[AlertSent]
 
 
 class ListAlerts(Message, frozen=True, tag="list_alerts"):
-    """Who is told of problems, and what was sent."""
+    """A request for the alert receivers and the most recent alerts."""
 
     reply = AlertsListed
     senders = CLIENTS
@@ -79,7 +83,7 @@ class ListAlerts(Message, frozen=True, tag="list_alerts"):
 
 
 class AddAlert(Message, frozen=True, tag="add_alert"):
-    """Tell somebody of problems from now on. `address`: a URL, an ntfy topic, or a mail address or command."""
+    """A request to add an alert receiver. `address` is a URL, an ntfy topic, or a mail address or command."""
 
     kind: str
     address: str
@@ -88,7 +92,7 @@ class AddAlert(Message, frozen=True, tag="add_alert"):
 
 
 class RemoveAlert(Message, frozen=True, tag="remove_alert"):
-    """Tell this receiver nothing more."""
+    """A request to remove an alert receiver."""
 
     id: str
     reply = Done
@@ -96,7 +100,7 @@ class RemoveAlert(Message, frozen=True, tag="remove_alert"):
 
 
 class AlertTried(msgspec.Struct, frozen=True):
-    """The result of a test message. `error` is empty if it was delivered."""
+    """The result of sending a test alert to one receiver. `error` is empty if it was delivered."""
 
     id: str
     kind: str
@@ -105,13 +109,13 @@ class AlertTried(msgspec.Struct, frozen=True):
 
 
 class AlertsTried(Message, frozen=True, tag="alerts_tried"):
-    """The result for each receiver."""
+    """The response to TryAlerts: the result for each receiver."""
 
     tried: list[AlertTried]
 
 
 class TryAlerts(Message, frozen=True, tag="try_alerts"):
-    """Send a test message to one receiver, or to all if `id` is empty."""
+    """A request to send a test alert to one receiver, or to all receivers if `id` is empty."""
 
     id: str = ""
     reply = AlertsTried

@@ -1,19 +1,19 @@
-"""Two codecs for the same messages. A link agrees on one of them in HELLO.
+"""Two codecs for the same messages. The two sides of a link agree on one of them in HELLO.
 
 `msgpack` writes self-describing maps with the tag under "type", for clients in other languages. `compact` writes
-arrays: the tag, then the fields in their order, nested structures likewise. Its classes are derived from those of
-the messages (`_positional`), so that both codecs carry the same. Both ignore unknown fields and use defaults for
-missing ones.
+arrays: the tag, then the fields in order, and nested structures in the same way. Its classes are derived from the
+message classes (`_positional`), so that both codecs carry the same data. Both ignore unknown fields and use defaults
+for missing fields.
 
-Messages are not declared as arrays themselves: programs turn results into maps, as `--json` does, and the log and the
-operator's record contain some of the same classes as maps. The conversion takes about 1 µs, and checks the types of
-what is sent.
+The message classes are not themselves declared as arrays, because programs convert results to maps, as `--json` does,
+and the log and the operator's record contain some of the same classes as maps. The conversion takes about 1 µs, and
+also checks the types of outgoing fields.
 
-The parts for a message class are made when the first such message is sent or received. Making them for all classes
-would take longer than all other work of a short command.
+The derived class and decoder for a message class are created when the first such message is sent or received. Creating
+them for all classes would take longer than all other work of a short command.
 
-Decoding accepts any bytes: it returns a message or raises RemoteProtocolError. It allocates in proportion to the
-received bytes, not to the sizes that they claim.
+Decoding accepts any bytes: it returns a message or raises RemoteProtocolError. It allocates memory in proportion to the
+bytes received, not to the sizes that they claim.
 """
 
 from __future__ import annotations
@@ -35,8 +35,9 @@ CodecName = Literal["msgpack", "compact"]
 ITEMS_MAX = 131_072
 _ENCODING = (msgspec.MsgspecError, TypeError, OverflowError, ValueError, RecursionError)
 _DECODING = (msgspec.MsgspecError, ValueError, TypeError, LookupError, RecursionError)
-_ARRAY_HEADER_BYTES = {**dict.fromkeys(range(0x90, 0xA0), 1), 0xDC: 3, 0xDD: 5}  # by its first byte
-_SHORT_TEXT, _SHORT_TEXT_BYTES = 0xA0, 32  # header of a text of less than 32 bytes, such as a tag
+# Size of a msgpack array header, by its first byte
+_ARRAY_HEADER_BYTES = {**dict.fromkeys(range(0x90, 0xA0), 1), 0xDC: 3, 0xDD: 5}
+_FIXSTR, _FIXSTR_BYTES = 0xA0, 32  # header of a msgpack string under 32 bytes, such as a tag
 
 
 class Codec(Protocol):
@@ -45,11 +46,19 @@ class Codec(Protocol):
     name: CodecName
 
     def encode(self, message: msgspec.Struct) -> bytes:
-        """LocalProtocolError: not a message, a value that messages cannot contain, or more than MESSAGE_BYTES_MAX."""
+        """Encode a message.
+
+        Raises LocalProtocolError if it is not a message, contains a value that cannot be encoded, or exceeds
+        MESSAGE_BYTES_MAX.
+        """
         ...
 
     def decode(self, payload: bytes | bytearray | memoryview) -> msgspec.Struct:
-        """RemoteProtocolError: too long, an unknown tag, a missing field, a wrong type, or invalid msgpack."""
+        """Decode a message.
+
+        Raises RemoteProtocolError if the payload is too long or invalid msgpack, or has an unknown tag, a missing field
+        or a wrong type.
+        """
         ...
 
 
@@ -68,10 +77,11 @@ def _check_received(payload: bytes | bytearray | memoryview) -> None:
         )
 
 
-class _Kinds:
-    """The message classes by tag that this process has used.
+class _MessageRegistry:
+    """A lazily filled registry of the message classes that this process has used, by tag.
 
-    Whoever sends a request knows its reply, so a client that lists keys does not import the table of all messages.
+    Sending a request also registers its response class, so a client that only lists keys never imports the table of all
+    messages.
     """
 
     def __init__(self) -> None:
@@ -79,7 +89,7 @@ class _Kinds:
         self._sent: set[type[msgspec.Struct]] = set()
 
     def check_sent(self, kind: type[msgspec.Struct]) -> None:
-        """Remember a class that is sent, and its reply. LocalProtocolError: it is not a message."""
+        """Register an outgoing class and its response class. Raises LocalProtocolError if it is not a message."""
         if kind in self._sent:
             return
         if not issubclass(kind, Message) and kind not in _table().values():
@@ -90,7 +100,7 @@ class _Kinds:
                 self._by_tag[str(known.__struct_config__.tag)] = known
 
     def of(self, tag: str) -> type[msgspec.Struct]:
-        """The class for a received tag. LookupError: there is none."""
+        """Return the message class for a received tag. Raises LookupError if the tag is unknown."""
         kind = self._by_tag.get(tag)
         if kind is None:
             kind = self._by_tag[tag] = _table()[tag]
@@ -98,23 +108,23 @@ class _Kinds:
 
 
 def _table() -> dict[str, type[msgspec.Struct]]:
-    from dfs_core.encoding.messages import BY_TAG  # a program that sends one kind of request does not need the others
+    from dfs_core.encoding.messages import BY_TAG  # imported late: a short command needs only a few messages
 
     return BY_TAG
 
 
-_KINDS = _Kinds()
+_REGISTRY = _MessageRegistry()
 
 
 class MsgpackCodec:
-    """Maps with field names, by the msgpack library. msgspec checks the types."""
+    """The codec that encodes messages as maps with field names, using the msgpack library. msgspec checks the types."""
 
     name: CodecName = "msgpack"
 
     def encode(self, message: msgspec.Struct) -> bytes:
-        import msgpack  # nodes and clients of dfs use the other codec
+        import msgpack  # imported late: dfs's own nodes and clients use the compact codec
 
-        _KINDS.check_sent(type(message))
+        _REGISTRY.check_sent(type(message))
         try:
             fields = msgspec.to_builtins(message, builtin_types=(bytes, bytearray, memoryview))
             payload: bytes = msgpack.packb(fields, use_bin_type=True)
@@ -135,7 +145,7 @@ class MsgpackCodec:
                 max_map_len=min(ITEMS_MAX, len(payload)),
                 max_ext_len=0,
             )
-            kind = _KINDS.of(fields["type"])  # for the union of all classes, msgspec would prepare a decoder each time
+            kind = _REGISTRY.of(fields["type"])  # with a union of all classes, msgspec would build a decoder each time
             return msgspec.convert(fields, kind, builtin_types=(bytes, bytearray, memoryview))
         except (*_DECODING, msgpack.UnpackException) as error:
             raise RemoteProtocolError(f"not a message: {error}") from error
@@ -143,7 +153,7 @@ class MsgpackCodec:
 
 @cache
 def _positional(original: type[msgspec.Struct]) -> type[msgspec.Struct]:
-    """A class with the same fields that is encoded as an array."""
+    """Return a struct class with the same fields as `original` that is encoded as an array instead of a map."""
     fields: list[Any] = []
     for field in msgspec.structs.fields(original):
         kind = _translated(field.type)
@@ -158,7 +168,7 @@ def _positional(original: type[msgspec.Struct]) -> type[msgspec.Struct]:
 
 
 def _translated(kind: Any) -> Any:
-    """`kind` with every struct class in it replaced by its positional one."""
+    """Return the type `kind` with every struct class in it replaced by its array-encoded equivalent."""
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
         return _positional(kind)
     arguments = get_args(kind)
@@ -178,12 +188,12 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 class CompactCodec:
-    """Arrays without field names, by msgspec."""
+    """The codec that encodes messages as arrays without field names, using msgspec."""
 
     name: CodecName = "compact"
 
     def encode(self, message: msgspec.Struct) -> bytes:
-        _KINDS.check_sent(type(message))
+        _REGISTRY.check_sent(type(message))
         try:
             payload = _encoder.encode(_convert(message, _positional(type(message))))
         except _ENCODING as error:
@@ -193,17 +203,17 @@ class CompactCodec:
     def decode(self, payload: bytes | bytearray | memoryview) -> msgspec.Struct:
         _check_received(payload)
         try:
-            kind = _KINDS.of(_first_text(payload))
+            kind = _REGISTRY.of(_read_tag(payload))
             return _convert(_decoder(kind).decode(payload), kind)
         except _DECODING as error:
             raise RemoteProtocolError(f"not a message: {error}") from error
 
 
-def _first_text(payload: bytes | bytearray | memoryview) -> str:
-    """The first item of a msgpack array, which must be a short text. LookupError: it is not."""
+def _read_tag(payload: bytes | bytearray | memoryview) -> str:
+    """Return the tag of a compact message: the first item of its array. Raises LookupError if it is no short string."""
     at = _ARRAY_HEADER_BYTES[payload[0]]
-    size = payload[at] - _SHORT_TEXT
-    if not 0 <= size < _SHORT_TEXT_BYTES:
+    size = payload[at] - _FIXSTR
+    if not 0 <= size < _FIXSTR_BYTES:
         raise LookupError("no tag")
     return str(payload[at + 1 : at + 1 + size], "utf-8")
 
@@ -213,4 +223,4 @@ def _convert(value: msgspec.Struct, kind: type[msgspec.Struct]) -> msgspec.Struc
 
 
 CODECS: dict[str, Codec] = {codec.name: codec for codec in (CompactCodec(), MsgpackCodec())}
-"""All codecs by their name in HELLO. They have no state for a single link."""
+"""All codecs by their name in HELLO. They keep no per-link state, so all links share them."""

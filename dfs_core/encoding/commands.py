@@ -1,12 +1,12 @@
-"""The commands that the log can contain.
+"""The commands of the replicated log, and their encoding.
 
-The data of an entry is one `Batch`: the log time since the last entry, and the commands that the leader has collected,
-so that many small stores need only one entry. Each command has a random `id` and is applied once, even if it is
-proposed several times. Applying is deterministic and never fails: a command that is not valid any more, for example
-because its source is gone, changes nothing and gets an outcome that says so.
+The data of a log entry is one `Batch`: the log time since the previous entry, and the commands that the leader has
+collected, so that many small uploads need only one entry. Each command has a random `id` and is applied once, even if
+it is proposed several times. Applying is deterministic and never fails: a command that is no longer valid, for example
+because its source is gone, changes nothing and gets an outcome with the reason.
 
 The encoding is canonical (msgspec's msgpack of maps in field order), because it is hashed and compared. Test vectors
-keep it fixed.
+ensure that it never changes.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from dfs_core.model.ids import Address
 
 
 class Command(msgspec.Struct, frozen=True):
-    """Base of all commands. `id`: 16 random bytes from the proposer."""
+    """The base class of all log commands. `id` is 16 random bytes chosen by the proposer."""
 
     id: bytes
 
 
 class Found(Command, frozen=True, tag="found"):
-    """The first entry of a cluster: its id, its first node, and its settings."""
+    """Create a cluster with its id, its first node and its settings. This is the first command in every log."""
 
     cluster: bytes
     founder: MemberRecord
@@ -34,10 +34,10 @@ class Found(Command, frozen=True, tag="found"):
 
 
 class Admit(Command, frozen=True, tag="admit"):
-    """A joiner has redeemed an invitation. The secret's hash can never be used again; the same certificate changes
-    nothing.
+    """Add a member that has redeemed an invitation.
 
-    `level`: the newest level that the joiner's program knows (`model/layout.py`).
+    The invitation's `secret_hash` can never be used again; repeating the command with the same certificate changes
+    nothing. `level` is the newest feature level that the joining node supports (`model/layout.py`).
     """
 
     secret_hash: bytes
@@ -47,10 +47,10 @@ class Admit(Command, frozen=True, tag="admit"):
 
 
 class SetMember(Command, frozen=True, tag="set_member"):
-    """Change a member's zone, capacity or state ('joined', 'draining', 'out', 'removed'; 'removed' is final).
+    """Change a member's zone, capacity or state ('joined', 'draining', 'out' or 'removed', which is final).
 
-    An empty string or 0 leaves a field unchanged; `unzoned` removes the zone. With `expects`, only a member in that
-    state is changed.
+    An empty string or 0 leaves a field unchanged, and `unzoned` removes the zone. If `expects` is set, the member is
+    changed only if it is in that state.
     """
 
     node: bytes
@@ -62,18 +62,18 @@ class SetMember(Command, frozen=True, tag="set_member"):
 
 
 class SetSetting(Command, frozen=True, tag="set_setting"):
-    """Change one cluster setting (names and bounds: `catalog.settings.SETTINGS`)."""
+    """Change one cluster setting. `catalog.settings.SETTINGS` defines the names and bounds."""
 
     name: str
     value: int
 
 
 class ManifestPage(msgspec.Struct, frozen=True):
-    """Up to PAGE_CHUNKS_MAX references to chunks. The addresses are readable, so that they can be counted; the rest is
-    encrypted.
+    """A manifest page as stored in the log: references to up to PAGE_CHUNKS_MAX chunks.
 
-    `addresses`: 32 bytes each, concatenated. Every chunk has `chunk_bytes` encrypted bytes, except the last one of
-    the page, which has `tail_bytes`.
+    The addresses are unencrypted, so that references can be counted; the rest is encrypted in `sealed`. `addresses` are
+    32 bytes each, concatenated. Every chunk has `chunk_bytes` encrypted bytes, except the last chunk of the page, which
+    has `tail_bytes`.
     """
 
     number: int  # from 1
@@ -83,37 +83,39 @@ class ManifestPage(msgspec.Struct, frozen=True):
     sealed: bytes
 
     def sizes(self) -> list[int]:
-        """The encrypted size of each chunk."""
+        """Return the encrypted size of each chunk."""
         return [self.chunk_bytes] * (len(self.addresses) // Address.size - 1) + [self.tail_bytes]
 
 
 class Refer(Command, frozen=True, tag="refer", omit_defaults=True):
-    """A running store refers to these chunks, so that they are kept until Commit adopts or Abandon drops them.
+    """Reference the chunks of an upload in progress, so that they are kept until Commit adopts or Abandon drops them.
 
-    `as_of`: the log index for which the holders confirmed the chunks. Refused for a chunk that was condemned after
-    it. `copies`: how many they need, as the folder of the file wants it; 0: the setting. From level 6 on.
+    `as_of` is the log index as of which the holders confirmed the chunks; the command is refused if a chunk was
+    condemned after it. `copies` (from feature level 6 on) is the target number of copies of the file's folder, or 0 for
+    the cluster's setting.
     """
 
-    upload: bytes  # version id of the store
+    upload: bytes  # version id of the upload
     page: ManifestPage
     as_of: int
     copies: int = 0
 
 
 class Abandon(Command, frozen=True, tag="abandon"):
-    """A store will not be committed; its references are dropped."""
+    """Drop the chunk references of an upload that will not be committed."""
 
     upload: bytes
 
 
 class Commit(Command, frozen=True, tag="commit"):
-    """A new version of `key`, current from this entry on.
+    """Create a new version of `key`, which is current from this entry on.
 
-    Its manifest consists of the pages that `Refer` stored under the same version id, followed by `pages` (usually
-    the only ones). `head` is the encrypted head, which contains the file itself if it is small. If `source` (key
-    and version number) is given, it must exist, as for cp and restore. With `moves`, it must be the source key's
-    current version, and the same entry removes the source key. `expects`: if not negative, the number that the
-    key's current version must have (0: no version).
+    Its manifest consists of the pages that `Refer` stored under the same version id, followed by `pages` (usually the
+    only pages). `head` is the encrypted manifest head, which contains the file itself if it is small.
+
+    If `source_key` and `source_version` are given, as for cp and restore, that version must exist. With `moves`, it
+    must be the source key's current version, and the same entry removes the source key. If `expects` is not negative,
+    the key's current version must have that number (0 means that the key must not exist).
     """
 
     version_id: bytes
@@ -135,7 +137,7 @@ class Commit(Command, frozen=True, tag="commit"):
 
 
 class Remove(Command, frozen=True, tag="remove"):
-    """Removes a key with a tombstone; its history is kept for the retention time."""
+    """Remove a key by adding a tombstone, and keep its history for the retention time. `purge` deletes the history."""
 
     key: str
     wall_ms: int
@@ -143,9 +145,9 @@ class Remove(Command, frozen=True, tag="remove"):
 
 
 class Expire(Command, frozen=True, tag="expire"):
-    """These versions of `key` may have expired. Applying drops those that the retention policy does not keep.
+    """Delete those of the listed versions of `key` that the retention policy no longer keeps.
 
-    `numbers`: 1 to EXPIRE_VERSIONS_MAX version numbers, ascending, tombstones included.
+    `numbers` are 1 to EXPIRE_VERSIONS_MAX version numbers in ascending order, and may include tombstones.
     """
 
     key: str
@@ -153,10 +155,10 @@ class Expire(Command, frozen=True, tag="expire"):
 
 
 class Condemn(Command, frozen=True, tag="condemn"):
-    """All holders must delete these chunks. Applying skips those that are referenced.
+    """Order all holders to delete these chunks. Chunks that are referenced when the command is applied are skipped.
 
-    `addresses`: 1 to CONDEMN_CHUNKS_MAX of 32 bytes each, ascending, concatenated. `sizes`: their encrypted sizes
-    as reported by holders, for chunks that the catalog does not know.
+    `addresses` are 1 to CONDEMN_CHUNKS_MAX addresses of 32 bytes each, ascending and concatenated. `sizes` are their
+    encrypted sizes as reported by holders, which are needed for orphans that the catalog does not know.
     """
 
     addresses: bytes
@@ -164,20 +166,20 @@ class Condemn(Command, frozen=True, tag="condemn"):
 
 
 class Forget(Command, frozen=True, tag="forget"):
-    """All nodes have carried out the deletions up to log index `horizon`, so the log forgets them.
+    """Drop the deletion records up to log index `horizon`, since all nodes have carried out these deletions.
 
-    An `as_of` below the horizon proves nothing from then on.
+    From then on, an `as_of` below the horizon no longer proves that a chunk still exists.
     """
 
     horizon: int
 
 
 class SecretEpoch(Command, frozen=True, tag="secret_epoch"):
-    """The cluster's next secret epoch begins; the first one begins when the cluster is made.
+    """Begin the cluster's next secret epoch. The first epoch begins when the cluster is created.
 
-    `hash` identifies the secret without revealing it. `authority` is the certificate (DER) of the key pair that the
-    owner of this epoch's recovery sheet can derive (`crypto/recovery.py`). Proposed once a majority of the voters
-    has the secret.
+    `hash` identifies the secret without revealing it. `authority` is the certificate (DER) of the key pair that can be
+    derived from this epoch's recovery sheet (`crypto/recovery.py`). The command is proposed once a majority of the
+    voters has the secret.
     """
 
     number: int
@@ -186,17 +188,17 @@ class SecretEpoch(Command, frozen=True, tag="secret_epoch"):
 
 
 class ConfirmSheet(Command, frozen=True, tag="confirm_sheet"):
-    """A user confirmed that the recovery sheet of this secret epoch is in a safe place."""
+    """Record a user's confirmation that the recovery sheet of this secret epoch is in a safe place."""
 
     epoch: int
 
 
 class KeepSnapshot(Command, frozen=True, tag="keep_snapshot"):
-    """An encrypted snapshot of the catalog at log index `taken_at` is stored as chunks, which count as referenced.
+    """Record an encrypted snapshot of the catalog at log index `taken_at`, and reference its chunks.
 
-    Pages under `snapshot_id` contain its chunks, as for a version: `Refer` stored the first ones, `pages` are the
-    last ones, and the very last page contains only the root, which decrypts the rest (`crypto/recovery.py`).
-    `number` must be the next one; `size` is the number of bytes before encryption.
+    Its chunks are listed in pages under `snapshot_id`, as for a version: `Refer` stored the first pages, and `pages`
+    are the rest. The very last page contains only the root chunk, which is needed to decrypt the others
+    (`crypto/recovery.py`). `number` must be the next snapshot number. `size` is the number of bytes before encryption.
     """
 
     number: int
@@ -210,16 +212,16 @@ class KeepSnapshot(Command, frozen=True, tag="keep_snapshot"):
 
 
 class DropSnapshot(Command, frozen=True, tag="drop_snapshot"):
-    """The chunks of this snapshot are not referenced any more. Refused for the newest SNAPSHOTS_KEPT."""
+    """Drop a catalog snapshot's references to its chunks. Refused for the newest SNAPSHOTS_KEPT snapshots."""
 
     number: int
 
 
 class BeginGeneration(Command, frozen=True, tag="begin_generation"):
-    """The log continues in this generation: a user has given up a majority of the voters.
+    """Begin a new generation of the log after a forced recovery, in which a user gave up a majority of the voters.
 
-    `generation_id` is random and distinguishes two generations with the same number. Nothing is condemned and
-    nothing expires until `LiftHold`.
+    `generation_id` is random and distinguishes two generations with the same number. The command starts a GC pause:
+    nothing is condemned and nothing expires until `LiftHold`.
     """
 
     number: int
@@ -227,15 +229,16 @@ class BeginGeneration(Command, frozen=True, tag="begin_generation"):
 
 
 class LiftHold(Command, frozen=True, tag="lift_hold"):
-    """A user has checked what generation `number` still has: deletions are allowed again."""
+    """End the GC pause of generation `number`, after a user has checked which files survived the forced recovery."""
 
     number: int
 
 
 class RaiseLevel(Command, frozen=True, tag="raise_level"):
-    """From here on, the log may contain what only programs of this level understand (`model/layout.py`).
+    """Raise the cluster's feature level. Later entries may use features of this level (`model/layout.py`).
 
-    `revision`: the member list whose members all reported this level; refused if there is a newer list.
+    `revision` identifies the member list whose members all reported support for this level. The command is refused if
+    the list has changed since.
     """
 
     level: int
@@ -243,15 +246,15 @@ class RaiseLevel(Command, frozen=True, tag="raise_level"):
 
 
 class PlaceOnVaults(Command, frozen=True, tag="place_on_vaults"):
-    """How many copies of each chunk belong on vaults (`Layout.vault_copies`)."""
+    """Set how many copies of each chunk belong on vaults (`Layout.vault_copies`)."""
 
     copies: int
 
 
 class SetPresence(Command, frozen=True, tag="set_presence"):
-    """For how long a node may be away without being missed, and whether a vault may vote. From level 4 on.
+    """Set how long an intermittent node may be offline, and whether a vault may vote. Needs feature level 4.
 
-    `away_ms` 0: the node is expected to be there.
+    `away_ms` is 0 for a node that is expected to be always online.
     """
 
     node: bytes
@@ -260,11 +263,12 @@ class SetPresence(Command, frozen=True, tag="set_presence"):
 
 
 class GrantAccess(Command, frozen=True, tag="grant_access"):
-    """An access key for object storage, with its rights. `bucket`: only keys below it; empty: all.
+    """Create an S3 access key with its permissions. `bucket` restricts it to one bucket, or is empty for all.
 
-    Its secret is derived from the cluster secret of `epoch` and the id. From level 3 on: `can` is "add" for a key that
-    deletes nothing, `prefix` begins all its objects, and `made_by` is the operator who created it. From level 7 on:
-    `sealed` is a secret that comes from another service, and counts instead.
+    Its secret is derived from its id and the cluster secret of `epoch`. From feature level 3 on, `can` is "add" for a
+    key that may not delete anything, `prefix` restricts it to objects with that prefix, and `made_by` is the operator
+    who created it. From feature level 7 on, `sealed` is an encrypted secret imported from another service, which
+    replaces the derived secret.
     """
 
     access_key_id: str
@@ -280,15 +284,15 @@ class GrantAccess(Command, frozen=True, tag="grant_access"):
 
 
 class RevokeAccess(Command, frozen=True, tag="revoke_access"):
-    """This access key is valid no longer."""
+    """Revoke an S3 access key."""
 
     access_key_id: str
 
 
 class EndVersion(Command, frozen=True, tag="end_version"):
-    """Delete one version or tombstone of a key. The newest one that is left becomes the key's state.
+    """Delete one version or tombstone of a key. The newest remaining version becomes current.
 
-    `bypass`: also if it is locked in governance mode. From level 5 on.
+    With `bypass`, it is deleted even if it is locked in governance mode. Needs feature level 5.
     """
 
     key: str
@@ -297,9 +301,9 @@ class EndVersion(Command, frozen=True, tag="end_version"):
 
 
 class MarkRemoved(Command, frozen=True, tag="mark_removed"):
-    """Add a tombstone to a key, also if it is removed already or never existed. From level 5 on.
+    """Add a tombstone to a key, even if the key is already removed or never existed. Needs feature level 5.
 
-    `expects`: if not negative, the number that the key's current version must have (0: no version).
+    If `expects` is not negative, the key's current version must have that number (0 means that the key must not exist).
     """
 
     key: str
@@ -308,11 +312,11 @@ class MarkRemoved(Command, frozen=True, tag="mark_removed"):
 
 
 class LockVersion(Command, frozen=True, tag="lock_version"):
-    """Lock a version, so that nobody deletes it, or change its lock. From level 5 on.
+    """Set or change the S3 object lock of a version, which prevents its deletion. Needs feature level 5.
 
-    `mode`: "governance", "compliance", or empty for no lock; "-": as it is. It ends after `for_ms` of log time;
-    `until_ms` is that moment by the proposer's clock. `hold`: 1 locks it without an end, 0 ends that, -1 changes
-    nothing. `bypass` allows a lock in governance mode to be shortened.
+    `mode` is "governance", "compliance", empty for no retention, or "-" to leave it unchanged. The retention ends after
+    `for_ms` of log time; `until_ms` is the same point in time by the proposer's clock. `hold` is 1 to set a legal hold,
+    0 to remove it, and -1 to leave it unchanged. `bypass` allows a lock in governance mode to be shortened.
     """
 
     key: str
@@ -325,24 +329,24 @@ class LockVersion(Command, frozen=True, tag="lock_version"):
 
 
 class SetCopies(Command, frozen=True, tag="set_copies"):
-    """How many copies the chunks of a folder need, or of a single key. 0: as the folder above. From level 6 on."""
+    """Set the target number of copies of a folder or a single key; 0 inherits it. Needs feature level 6."""
 
     path: str
     copies: int
 
 
 class Recount(Command, frozen=True, tag="recount"):
-    """Count the next references for the number of copies that their folder has now. From level 6 on."""
+    """Update the next batch of chunk references to their folder's current number of copies. Needs feature level 6."""
 
 
 class Settle(Command, frozen=True, tag="settle"):
-    """What became of command `target`? If it was applied: its outcome. Otherwise it can never be applied any more."""
+    """Settle the fate of command `target`: return its outcome if it was applied, or else prevent it permanently."""
 
     target: bytes
 
 
 class Tick(Command, frozen=True, tag="tick"):
-    """Only log time. An idle leader proposes one per minute."""
+    """Advance log time and do nothing else. An idle leader proposes it at most once per minute."""
 
 
 AnyCommand = (
@@ -379,8 +383,9 @@ AnyCommand = (
 
 
 class Batch(msgspec.Struct, frozen=True):
-    """The data of one log entry. `elapsed_ms`: time since the leader's last entry by its monotonic clock, 0 to
-    60,000.
+    """The data of one log entry: a batch of encoded commands.
+
+    `elapsed_ms` is the time since the leader's previous entry by its monotonic clock, from 0 to 60,000.
     """
 
     elapsed_ms: int
@@ -388,10 +393,11 @@ class Batch(msgspec.Struct, frozen=True):
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """The result of one command. `reason`: empty if it was applied, else a fixed word; `text` explains it.
+    """The result of applying one command.
 
-    `version`: the number of the version that it made (Commit, Remove), or 0. `revision`: its log index.
-    `addresses`: the chunks for which a Refer or Commit was refused, concatenated.
+    `reason` is empty on success, and otherwise a fixed error code that `text` explains. `version` is the number of the
+    version that a Commit or Remove created, or 0. `revision` is the command's log index. `addresses` are the
+    concatenated addresses of the chunks because of which a Refer or Commit was refused.
     """
 
     reason: str = ""
@@ -411,7 +417,7 @@ def encode_command(command: AnyCommand) -> bytes:
 
 
 def decode_command(data: bytes | msgspec.Raw) -> AnyCommand:
-    """RemoteProtocolError: not a known command. Checked before it enters the log."""
+    """Decode a command. Raises RemoteProtocolError if it is malformed or unknown, which keeps it out of the log."""
     try:
         return _decoder.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

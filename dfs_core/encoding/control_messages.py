@@ -1,9 +1,9 @@
-"""Requests of clients to a node, and events for watchers.
+"""The common requests that clients send to a node, their responses, and the events sent to watching clients.
 
-Clients connect through the Unix socket (role `local`, same user) or over TLS as operators. Times are `wall_ms`
+Clients connect through the Unix socket (role `local`, same user) or over TLS as operators. Times are either `wall_ms`
 (milliseconds since 1970, for display) or elapsed seconds.
 
-Every command line verb imports this module. What short commands do not need is in `upkeep_messages`.
+Every CLI command imports this module, so messages that short commands do not need belong in `admin_messages`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dfs_core.model.version import VersionsLost
 
 
 class KeyEntry(msgspec.Struct, frozen=True):
-    """A version as listings show it. `hash`: BLAKE3 of the file in hex, only where it is requested."""
+    """One version of a key, as shown in listings. `hash` is the file's BLAKE3 in hex, and is set only on request."""
 
     key: str
     version: int
@@ -32,13 +32,16 @@ class KeyEntry(msgspec.Struct, frozen=True):
     removed: bool = False
     hash: str = ""
     stored_by: str = ""  # node id in hex
-    copies: int = 0  # of its least replicated chunk; -1: unknown
-    attributes: dict[str, str] = {}  # only where `hash` is
-    log_ms: int = -1  # log time at which it was stored; -1: unknown
+    copies: int = 0  # copies of its least replicated chunk; -1 if unknown
+    attributes: dict[str, str] = {}  # set only if `hash` is set
+    log_ms: int = -1  # log time at which it was stored; -1 if unknown
 
 
 class FileStored(Message, frozen=True, tag="file_stored"):
-    """The version is committed and applied on this node. `sent_bytes`: encrypted, in chunks or in the log."""
+    """The result of an upload: the new version, which is committed and applied on the responding node.
+
+    `sent_bytes` is the number of encrypted bytes that had to be sent, in chunks or in the log.
+    """
 
     key: str
     version: int
@@ -51,14 +54,15 @@ class FileStored(Message, frozen=True, tag="file_stored"):
 
 
 class StoreFile(ClientRequest, frozen=True, tag="store_file"):
-    """Store the bytes on the request's stream under `key`. The end of the stream says that the file is complete.
+    """A request to store the bytes on the request's stream under `key`. The file ends when the stream ends.
 
-    `id`: 16 random bytes from the client, used for the version and the command, so that `SettleStore` can ask for
-    the outcome. `size`: -1 for a stream of unknown length. `min_copies`: 0 for the cluster's default. A reset
-    stream stores nothing.
+    `id` is 16 random bytes from the client. It identifies the version and the log command, so that `SettleStore` can
+    query the outcome. `size` is -1 for a stream of unknown length. `min_copies` is the write quorum, or 0 for the
+    cluster's default. If the stream is reset, nothing is stored.
 
-    `lent`: the token of a lent file (`transport/fd_passing.py`), of which the node reads the first `size` bytes itself
-    and reports progress with `FileMoved`. The stream is empty; its end says that the file did not change meanwhile.
+    `lent` is the token of a passed file descriptor (`transport/fd_passing.py`). The node then reads the first `size`
+    bytes itself and reports progress with `FileMoved`. The stream is empty, and its end confirms that the file did not
+    change while it was read.
     """
 
     key: str
@@ -73,9 +77,10 @@ class StoreFile(ClientRequest, frozen=True, tag="store_file"):
 
 
 class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
-    """As `StoreFile`, under a condition or with attributes. A separate message, because older nodes ignore new fields.
+    """A `StoreFile` request with a condition or attributes. It has its own tag because older nodes ignore new fields.
 
-    `expects`: the version that must be current when the log decides; 0: none; -1: any.
+    `expects` is the version that must be current when the commit is applied, 0 if there must be none, or -1 for no
+    condition.
     """
 
     expects: int = -1
@@ -83,9 +88,9 @@ class StoreFileWith(StoreFile, frozen=True, tag="store_file_with"):
 
 
 class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
-    """Other attributes for the store under way with this id: some are known only at the end of the stream.
+    """A request to replace the attributes of the upload with this `id`, for values known only at the end of the stream.
 
-    It is sent before the last block, and only for a `StoreFileWith`.
+    It must be sent before the last block, and only for a `StoreFileWith`.
     """
 
     id: bytes
@@ -95,17 +100,20 @@ class DescribeStore(ClientRequest, frozen=True, tag="describe_store"):
 
 
 class FileMoved(Message, frozen=True, tag="file_moved"):
-    """An interim message: `done` bytes of a lent file were read or written. `hash`: of the whole file, at the end."""
+    """A progress message: the node has read or written `done` bytes of a passed file descriptor.
+
+    The last such message has the `hash` of the whole file.
+    """
 
     done: int
     hash: str = ""
 
 
 class SmallFile(msgspec.Struct, frozen=True):
-    """A file with its content. `id` as in `StoreFile`, `expects` as in `StoreFileWith`.
+    """One file of a batch upload, with its content. `id` is as in `StoreFile`, and `expects` as in `StoreFileWith`.
 
-    Early nodes of 0.2.0 ignore `expects`: the version that is replaced is then only in the history. `attributes` exist
-    since version 6 of the protocol.
+    Early nodes of release 0.2.0 ignore `expects`; the replaced version then remains only in the history. `attributes`
+    needs protocol version 6.
     """
 
     key: str
@@ -118,9 +126,9 @@ class SmallFile(msgspec.Struct, frozen=True):
 
 
 class SmallFileOutcome(msgspec.Struct, frozen=True):
-    """The version of a stored file, or an error with its `code` (`errors.from_wire`).
+    """The result for one file of a batch upload: its new version, or an error with a `code` (`errors.from_wire`).
 
-    If it has `chunks`, the fields behind them mean the same as in `FileStored`.
+    If `chunks` is not 0, it and the fields after it mean the same as in `FileStored`.
     """
 
     version: int = 0
@@ -135,18 +143,21 @@ class SmallFileOutcome(msgspec.Struct, frozen=True):
 
 
 class FilesStored(Message, frozen=True, tag="files_stored"):
-    """The results in the order of the request. `copies`: durable copies of each stored file."""
+    """The response to StoreFiles: one outcome per file, in request order.
+
+    `copies` is the number of durable copies of each stored file.
+    """
 
     outcomes: list[SmallFileOutcome]
     copies: int
 
 
 class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
-    """Store many files, each completely or not at all, as a version of its own.
+    """A request to store many files in one batch. Each becomes its own version, and is stored completely or not at all.
 
-    Without `sizes`, each has at most INLINE_BYTES_MAX bytes. With `sizes`, their contents have these sizes and follow
-    one after the other on the request's stream, at most GROUP_BYTES_MAX in all. After a lost link, the same request
-    stores nothing twice and gets the same answer.
+    Without `sizes`, each file has at most INLINE_BYTES_MAX bytes. With `sizes`, the contents have these sizes and
+    follow one after the other on the request's stream, at most GROUP_BYTES_MAX in total. The request is idempotent:
+    repeating it after a lost connection stores nothing twice and gets the same response.
     """
 
     files: list[SmallFile]
@@ -156,14 +167,14 @@ class StoreFiles(ClientRequest, frozen=True, tag="store_files"):
 
 
 class StoreSettled(Message, frozen=True, tag="store_settled"):
-    """`stored` false: the file was not stored and never will be."""
+    """The final outcome of an interrupted upload. If `stored` is false, the file was not stored and never will be."""
 
     stored: bool
     version: int = 0
 
 
 class SettleStore(ClientRequest, frozen=True, tag="settle_store"):
-    """What became of the store with this id? The answer is final."""
+    """A request for the final outcome of the upload with this `id`. If it is not committed yet, it never will be."""
 
     id: bytes
     reply = StoreSettled
@@ -171,12 +182,14 @@ class SettleStore(ClientRequest, frozen=True, tag="settle_store"):
 
 
 class FileFollows(Message, frozen=True, tag="file_follows"):
-    """Bytes `start` to `start + length` follow on the stream. `stale`: no leader confirmed the catalog.
+    """The response to RetrieveFile: `length` bytes of the file, from offset `start`, follow on the stream.
 
-    `waits`: the node first reads from the client's stream where the bytes go. If that stream is empty, they follow
-    here. Otherwise it contains the token of a lent file and, in 8 bytes, the position from which the node writes.
+    `stale` is true if no leader confirmed the catalog. If the request allows it and the range is short, `content`
+    contains all the bytes and nothing follows.
 
-    `content`: all these bytes, if they are few and the request allows it; then nothing follows.
+    If `waits` is true, the node first reads the destination from the client's stream. If that stream is empty, the
+    bytes follow as usual. Otherwise it contains the token of a passed file descriptor and, in 8 bytes, the position at
+    which the node starts writing.
     """
 
     entry: KeyEntry
@@ -188,10 +201,11 @@ class FileFollows(Message, frozen=True, tag="file_follows"):
 
 
 class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
-    """Send a file, named by `key` (with `version`, 0: current) or by `hash` (64 hex digits of its BLAKE3).
+    """A request to download a file, identified by `key` and `version` (0 for the current one) or by `hash`.
 
-    `start`, `end`: a byte range, end exclusive, -1: to the end. `lends`: for a large file, the client can lend a
-    file that the node writes to (`FileFollows.waits`). `at_once`: the answer may contain a short content.
+    `hash` is the file's BLAKE3 as 64 hex digits. `start` and `end` select a byte range; `end` is exclusive, or -1 for
+    the end of the file. `lends` is true if the client can pass a file descriptor for the node to write a large file to
+    (`FileFollows.waits`). `at_once` allows short content to be included in the response.
     """
 
     key: str = ""
@@ -206,14 +220,17 @@ class RetrieveFile(ClientRequest, frozen=True, tag="retrieve_file"):
 
 
 class FileVersion(msgspec.Struct, frozen=True):
-    """One version of a key."""
+    """A reference to one version of a key."""
 
     key: str
     version: int
 
 
 class SmallContent(msgspec.Struct, frozen=True):
-    """The content and hash of a file. Not `known`: request it with RetrieveFile; it is gone, damaged or too large."""
+    """The content and hash of one file in a batch download.
+
+    If `known` is false, the file is gone, damaged or too large for the batch; request it with RetrieveFile.
+    """
 
     content: bytes = b""
     hash: str = ""
@@ -221,11 +238,11 @@ class SmallContent(msgspec.Struct, frozen=True):
 
 
 class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
-    """Make a version of `key` out of the contents of `parts`, one behind the other; no chunk is sent.
+    """A request to create a version of `key` by concatenating the existing versions in `parts`. No chunks are sent.
 
-    `id`, `expects` and `attributes` as in `StoreFileWith`. `hash`: the BLAKE3 of the complete content, if the client
-    knows it; otherwise the node reads all parts before it answers. The node trusts it, and so do those who retrieve the
-    file completely: with a wrong hash they get an error.
+    `id`, `expects` and `attributes` are as in `StoreFileWith`. `hash` is the BLAKE3 of the complete content, if the
+    client knows it; otherwise the node reads all parts before it responds. The node does not verify `hash`, so with a
+    wrong hash every download of the complete file fails.
     """
 
     key: str
@@ -241,17 +258,17 @@ class ComposeFile(ClientRequest, frozen=True, tag="compose_file"):
 
 
 class FilesRetrieved(Message, frozen=True, tag="files_retrieved"):
-    """The contents, in the order of the request. With `sizes`, they follow on the request's stream."""
+    """The response to RetrieveFiles: the contents in request order. With `sizes`, they follow on the stream instead."""
 
     contents: list[SmallContent]
     sizes: list[int] = msgspec.field(default_factory=list)
 
 
 class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
-    """Send many files, named by listed versions.
+    """A request to download many file versions in one batch.
 
-    `size_max`: the number of bytes in all, at most GROUP_BYTES_MAX, that the client takes on the request's stream. 0:
-    the reply contains the files of at most INLINE_BYTES_MAX.
+    `size_max` is the total number of bytes, at most GROUP_BYTES_MAX, that the client accepts on the request's stream.
+    If it is 0, the response itself contains the files of at most INLINE_BYTES_MAX bytes.
     """
 
     files: list[FileVersion]
@@ -261,9 +278,10 @@ class RetrieveFiles(ClientRequest, frozen=True, tag="retrieve_files"):
 
 
 class KeyPage(Message, frozen=True, tag="key_page"):
-    """`entries` sorted by key (UTF-8 bytes). `after`: where the next page begins; empty on the last page.
+    """One page of a key listing, sorted by the keys' UTF-8 bytes.
 
-    `names`: the keys, separated by NUL, if only they were requested.
+    `after` is where the next page begins, and is empty on the last page. If only names were requested, `names` contains
+    the keys, separated by NUL.
     """
 
     entries: list[KeyEntry]
@@ -273,11 +291,13 @@ class KeyPage(Message, frozen=True, tag="key_page"):
 
 
 class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
-    """Current keys that begin with `prefix`, behind `after`, at most `limit`. With `copies`, also count copies.
+    """A request for a page of up to `limit` current keys that begin with `prefix` and sort after `after`.
 
-    With `removed`: the tombstones of removed keys instead. With `hashes`: also the hashes of their contents. With
-    `names`: only the keys, as `names` of the page; older nodes send entries instead. With `at_ms`: as they were at this
-    moment, by the clocks of the nodes that stored them. With `patient`: wait for a leader as long as a change would.
+    - `copies` also counts the copies of each file, and `hashes` also returns the hashes of the contents.
+    - `removed` lists the tombstones of removed keys instead.
+    - `names` returns only the keys, in `KeyPage.names`; older nodes send entries instead.
+    - `at_ms` lists the keys as they were at that point in time, by the clocks of the nodes that stored them.
+    - `patient` waits for a leader as long as a write would.
     """
 
     prefix: str = ""
@@ -294,9 +314,10 @@ class ListKeys(ClientRequest, frozen=True, tag="list_keys"):
 
 
 class LevelPage(Message, frozen=True, tag="level_page"):
-    """Keys of one level, and the folders on it with the delimiter at their end, both sorted. See `KeyPage`.
+    """One page of a listing with a delimiter: the keys, and the folders (common prefixes) ending in the delimiter.
 
-    `above`: what `ListLevel.above` asks for; none: it did not, or the node is too old for this.
+    Both lists are sorted; `after` and `stale` are as in `KeyPage`. `above` contains the folder entries requested by
+    `ListLevel.above`, or is None if they were not requested or the node is too old.
     """
 
     entries: list[KeyEntry]
@@ -307,11 +328,11 @@ class LevelPage(Message, frozen=True, tag="level_page"):
 
 
 class ListLevel(ClientRequest, frozen=True, tag="list_level"):
-    """Keys that begin with `prefix` and have no `delimiter` behind it; of the others, only the part up to the
-    delimiter.
+    """A request for an S3-style listing, in which keys with `delimiter` after `prefix` are grouped into folders.
 
-    At most `limit` of both together, behind `after`, which may be such a part. The rest is as in `ListKeys`. `above`:
-    also the entries of the folders around the last one, if more follow.
+    The page has at most `limit` keys and folders together, after `after`, which may itself be a folder. With `above`, a
+    page that is not the last also contains the entries of the folders that enclose its last item. The other fields are
+    as in `ListKeys`.
     """
 
     prefix: str = ""
@@ -327,9 +348,9 @@ class ListLevel(ClientRequest, frozen=True, tag="list_level"):
 
 
 class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
-    """Current keys that contain `text` (ASCII letters in either case), behind `after`, at most `limit`, sorted.
+    """A request for a sorted page of up to `limit` current keys after `after` that contain `text`.
 
-    `at_ms`: as in `ListKeys`.
+    ASCII letters match in either case. `at_ms` is a point in time, as in `ListKeys`.
     """
 
     text: str
@@ -341,7 +362,7 @@ class FindKeys(ClientRequest, frozen=True, tag="find_keys"):
 
 
 class ChunkHolders(msgspec.Struct, frozen=True):
-    """A chunk of a version: node ids (hex) that hold it now, and on which it is placed."""
+    """One chunk of a version, with the hex ids of the nodes that hold it (`holders`) and should hold it (`placed`)."""
 
     address: str
     length: int
@@ -350,7 +371,11 @@ class ChunkHolders(msgspec.Struct, frozen=True):
 
 
 class KeyDetail(Message, frozen=True, tag="key_detail"):
-    """`holders`: node id → number of the version's chunks that the node holds now. `chunks`: only if requested."""
+    """The details of one version of a key: its entry, where its chunks are, and the key's history.
+
+    `holders` maps each node id to the number of the version's chunks that the node holds, and `placed` to the number
+    that it should hold. `chunks` is filled only on request.
+    """
 
     entry: KeyEntry
     holders: dict[str, int]
@@ -362,9 +387,9 @@ class KeyDetail(Message, frozen=True, tag="key_detail"):
 
 
 class StatKey(ClientRequest, frozen=True, tag="stat_key"):
-    """Everything about one key. `chunk_list`: list each chunk with its holders.
+    """A request for the details of one key. With `chunk_list`, the response lists each chunk with its holders.
 
-    Without `holders`, no other node is asked, and the answer contains only the entry.
+    If `holders` is false, no other node is queried, and the response contains only the entry.
     """
 
     key: str
@@ -376,7 +401,10 @@ class StatKey(ClientRequest, frozen=True, tag="stat_key"):
 
 
 class VersionPage(Message, frozen=True, tag="version_page"):
-    """Versions of one key, newest first, with removals. `before`: where the next page begins; 0 on the last one."""
+    """One page of a key's versions, including tombstones, newest first.
+
+    `before` is where the next page begins, and is 0 on the last page.
+    """
 
     entries: list[KeyEntry]
     before: int
@@ -384,7 +412,10 @@ class VersionPage(Message, frozen=True, tag="version_page"):
 
 
 class GetHistory(ClientRequest, frozen=True, tag="get_history"):
-    """The kept versions of `key`, with `before` only older ones. `hashes`: also their hashes and attributes."""
+    """A request for the retained versions of `key`, limited to those older than version `before` if that is set.
+
+    With `hashes`, the response includes their hashes and attributes.
+    """
 
     key: str
     before: int = 0
@@ -395,16 +426,16 @@ class GetHistory(ClientRequest, frozen=True, tag="get_history"):
 
 
 class KeysRemoved(Message, frozen=True, tag="keys_removed"):
-    """The keys that were removed. `missing`: those that did not exist."""
+    """The result of removing keys: those that were `removed`, and those that did not exist (`missing`)."""
 
     removed: list[str]
     missing: list[str]
 
 
 class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
-    """Remove keys. With `prefix`, each one is a folder, and everything below it is removed.
+    """A request to remove keys. With `prefix`, each key is a folder, and everything below it is removed.
 
-    With `purge`, their history is deleted too, also of keys that were removed before.
+    With `purge`, their history is deleted too, including the history of keys that were already removed.
     """
 
     keys: list[str]
@@ -415,9 +446,9 @@ class RemoveKeys(ClientRequest, frozen=True, tag="remove_keys"):
 
 
 class CopyKey(ClientRequest, frozen=True, tag="copy_key"):
-    """A new version of `target` with the content of `source`. With `move`, `source` is removed in the same step.
+    """A request to copy `source` to a new version of `target`. With `move`, `source` is removed in the same step.
 
-    `expects`: as in `StoreFileWith`, for `target`. Nodes before 0.8.0 ignore it.
+    `expects` is a condition on `target`, as in `StoreFileWith`. Nodes before 0.8.0 ignore it.
     """
 
     source: str
@@ -434,17 +465,20 @@ class CopyKey(ClientRequest, frozen=True, tag="copy_key"):
 
 
 class Repair(msgspec.Struct, frozen=True):
-    """The copies that are being made or moved. All zero if there are none."""
+    """The progress of the cluster's repair, which makes or moves copies. The counts are zero if nothing is missing."""
 
-    total: int = 0  # copies that were or are missing, since nothing was missing
+    total: int = 0  # copies that have been missing since the last time that none was
     left: int = 0  # still missing
     left_bytes: int = 0
     rate: float = 0.0  # bytes per second over the last seconds
-    eta_s: float = -1.0  # -1: unknown
+    eta_s: float = -1.0  # -1 if unknown
 
 
 class Drilled(msgspec.Struct, frozen=True):
-    """The last test of a restore that the cluster made by itself. `at_ms` 0: there was none. `text`: what was wrong."""
+    """The result of the cluster's last automatic restore test.
+
+    `at_ms` is 0 if no test has run. `text` describes what went wrong.
+    """
 
     at_ms: int = 0
     ok: bool = False
@@ -454,46 +488,49 @@ class Drilled(msgspec.Struct, frozen=True):
 
 
 class VaultCover(msgspec.Struct, frozen=True):
-    """Whether the vaults alone could restore everything, and the explanation in `text` (empty: not known yet)."""
+    """The status of disaster recovery: whether the vaults alone could restore the cluster.
+
+    `text` is the explanation, and is empty while the status is unknown.
+    """
 
     restorable: bool = False
-    until_ms: int = 0  # time of the newest snapshot on vaults, by the leader's clock; 0: none
+    until_ms: int = 0  # time of the newest snapshot on vaults, by the leader's clock; 0 if there is none
     newer: int = 0  # files stored or removed since then
     vaults: int = 0
-    missing_chunks: int = 0  # on no reachable vault; -1: not counted yet
+    missing_chunks: int = 0  # chunks on no reachable vault; -1 if not counted yet
     text: str = ""
     drilled: Drilled = Drilled()
 
 
 class PendingFree(msgspec.Struct, frozen=True):
-    """Chunks without references that still use space. Each is counted once, whatever its number of copies."""
+    """The unreferenced chunks that await garbage collection. Each is counted once, whatever its number of copies."""
 
     chunks: int = 0
     bytes: int = 0
     condemned_chunks: int = 0  # of these, chunks that are being deleted
     condemned_bytes: int = 0
-    next_s: float = -1.0  # log time until the next one is deleted; -1: none waits
+    next_s: float = -1.0  # log time until the next chunk is deleted; -1 if none is waiting
 
 
 class Load(msgspec.Struct, frozen=True):
-    """How busy a node's machine is, in steps so coarse that an idle machine always reports the same.
+    """The load of a node's machine, rounded so coarsely that an idle machine always reports the same values.
 
-    Percentages are -1 if they are unknown: sent by an older node, or not told by the system.
+    A percentage is -1 if it is unknown, because the node is older or the operating system does not report it.
     """
 
-    processor: int = -1  # percent of all cores
+    processor: int = -1  # CPU usage in percent of all cores
     memory: int = -1  # percent that programs use
-    disk: int = -1  # percent of the time in which the disk with the data folder was busy
+    disk: int = -1  # percent of the time that the data directory's disk was busy
     read_bytes_s: int = 0  # by that disk
     written_bytes_s: int = 0
     received_bytes_s: int = 0  # by the machine's network
     sent_bytes_s: int = 0
-    own_processor: int = 0  # the node's own part of `processor`
+    own_processor: int = 0  # the node's own share of `processor`
     own_memory_bytes: int = 0
 
 
 class PeerStatus(msgspec.Struct, frozen=True):
-    """A member as the answering node sees it. Ids are in hex."""
+    """The status of one cluster member, as the responding node sees it. Ids are in hex."""
 
     node: str
     role: str
@@ -503,58 +540,58 @@ class PeerStatus(msgspec.Struct, frozen=True):
     addresses: list[str]
     voter: bool
     leader: bool
-    seen_s: float  # since the last message; -1: never heard
-    rtt_ms: float  # -1: unknown
-    chunks: int  # -1, as `bytes` and `free`: the answering node has not heard from it since its own start
+    seen_s: float  # seconds since its last message; -1 if there was none
+    rtt_ms: float  # -1 if unknown
+    chunks: int  # -1, like `bytes` and `free`, if it has not reported since the responding node started
     bytes: int
     capacity: int
     free: int
     applied: int
-    version: str  # empty: not heard, too
+    version: str  # empty if it has not reported yet
     up_s: float
-    sent_bytes: int = 0  # on the current link
+    sent_bytes: int = 0  # on the current connection
     received_bytes: int = 0
-    error: str = ""  # why there is no link
-    unheard_by: list[str] = []  # reachable nodes that do not hear this one
-    banned_s: float = 0.0  # for how long the answering node still refuses it on request; 0: not banned
-    name: str = ""  # unique in the cluster; the beginning of the id if it has none; empty: sent by an older node
-    gateways: list[str] = []  # addresses of the gateways that run beside it
-    invited_by: str = ""  # the node or operator who asked for its invitation; empty: unknown
-    via: str = ""  # the node that relays the link, since neither side can dial the other one; empty: it is direct
+    error: str = ""  # why there is no connection
+    unheard_by: list[str] = []  # reachable nodes that receive nothing from this member
+    banned_s: float = 0.0  # remaining time of a user's ban on the responding node; 0 if not banned
+    name: str = ""  # unique in the cluster; the start of the id if it has no name; empty from an older node
+    gateways: list[str] = []  # addresses of the gateways that are attached to it
+    invited_by: str = ""  # the node or operator that requested its invitation; empty if unknown
+    via: str = ""  # the node that relays the connection if neither side can dial the other; empty if direct
     load: Load = Load()
 
 
 class Transfer(msgspec.Struct, frozen=True):
-    """A store or retrieve on the answering node, running or just ended."""
+    """An upload, download or repair on the responding node that is running or has just ended."""
 
     id: str
     direction: str  # store | retrieve | repair
     key: str
     state: str  # active | done | failed | cancelled
-    bytes_done: int  # of a store: bytes with enough durable copies
-    bytes_total: int  # -1: unknown (a stream)
+    bytes_done: int  # for an upload: bytes that have reached the write quorum
+    bytes_total: int  # -1 for a stream of unknown length
     rate: float  # bytes per second over the last seconds
     elapsed_s: float
     copies: dict[str, int] = {}  # node id → confirmed chunks
     error: str = ""
-    bytes_copied: int = 0  # of a store: bytes with all wanted copies
+    bytes_copied: int = 0  # for an upload: bytes that have the target number of copies
 
 
 class WatchedFolder(msgspec.Struct, frozen=True):
-    """A folder that `dfs-core sync --watch` keeps synchronised with the key folder `key`."""
+    """A local directory that `dfs-core sync --watch` keeps in sync with the folder `key` in the cluster."""
 
     path: str = ""
     key: str = ""
     direction: str = "up"  # up | down | both
-    since_ms: int = 0  # when it began, by the clock of its machine
+    since_ms: int = 0  # when syncing began, by the clock of its machine
     changed: str = ""  # the key of the last change
     changed_ms: int = 0
-    problem: str = ""  # why something is not synchronised now
-    waits_on: str = ""  # the name of its machine, if the folder waits there for an answer of the user
+    problem: str = ""  # why something is not in sync now
+    waits_on: str = ""  # the name of its machine, if the sync is waiting there for the user's confirmation
 
 
 class NodeStatus(Message, frozen=True, tag="node_status"):
-    """The answering node, and the cluster as it sees it."""
+    """The status of the responding node, and of the cluster as that node sees it."""
 
     node: str
     cluster: str
@@ -570,7 +607,7 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     up_s: float
     health: str  # HEALTHY | DEGRADED | AT RISK | LOST
     reasons: list[str]
-    copies: int  # of each chunk, as far as there are enough nodes
+    copies: int  # target copies of each chunk, limited by the number of nodes
     durable_copies: int
     leader: str
     term: int
@@ -593,32 +630,38 @@ class NodeStatus(Message, frozen=True, tag="node_status"):
     resync_length: int = 0
     damaged: int = 0
     secret_epoch: int = 0
-    copies_found: list[int] = msgspec.field(default_factory=list)  # position: number of copies; value: number of chunks
-    under_chunks: int = 0  # with fewer copies than wanted
+    copies_found: list[int] = msgspec.field(default_factory=list)  # index: number of copies; value: number of chunks
+    under_chunks: int = 0  # under-replicated chunks
     under_bytes: int = 0
-    absent_chunks: int = 0  # no reachable copy, but an absent node may have one
+    absent_chunks: int = 0  # no reachable copy, but an offline node may have one
     lost_chunks: int = 0  # without a copy anywhere
     repair: Repair = Repair()
     pending_free: PendingFree = PendingFree()
-    health_age_s: float = -1.0  # since the leader's last report; -1: none was received
-    gaps: list[str] = msgspec.field(default_factory=list)  # reachable nodes that do not hear each other, in words
-    alarms: list[str] = msgspec.field(default_factory=list)  # problems of this node itself, in words
-    repair_bytes_s: int = -1  # limit of each node for repair; 0: none; -1: sent by an older node
-    wanted_copies: int = 0  # the setting `copies`; 0: sent by an older node
+    health_age_s: float = -1.0  # seconds since the leader's last report; -1 if none was received
+    gaps: list[str] = msgspec.field(default_factory=list)  # texts about running nodes that cannot reach each other
+    alarms: list[str] = msgspec.field(default_factory=list)  # texts about problems of this node itself
+    repair_bytes_s: int = -1  # repair rate limit of each node; 0 if unlimited; -1 from an older node
+    wanted_copies: int = 0  # the setting `copies`; 0 from an older node
     vaults: VaultCover = VaultCover()  # whether they could restore everything
-    folders: list[WatchedFolder] = msgspec.field(default_factory=list)  # that clients of this node keep synchronised
+    folders: list[WatchedFolder] = msgspec.field(default_factory=list)  # folders that this node's clients keep in sync
     held: HeldHere = HeldHere()
     versions_lost: list[VersionsLost] = msgspec.field(default_factory=list)  # in order
     room: Room = Room()
 
 
 class GetStatus(ClientRequest, frozen=True, tag="get_status"):
+    """A request for the status of the node and its cluster."""
+
     reply = NodeStatus
     right = "read"
 
 
 class OperatorStatus(msgspec.Struct, frozen=True):
-    """An operator. `seen_s`: since its last request; -1: none. `invited_by`: a node or operator; empty: unknown."""
+    """The status of an operator: a member that controls the cluster but stores nothing.
+
+    `seen_s` is the time since its last request, or -1 if there was none. `invited_by` is the node or operator that
+    invited it, or empty if unknown.
+    """
 
     node: str
     name: str
@@ -628,25 +671,31 @@ class OperatorStatus(msgspec.Struct, frozen=True):
 
 
 class PeersListed(Message, frozen=True, tag="peers_listed"):
+    """The nodes and operators of the cluster, as the responding node sees them."""
+
     peers: list[PeerStatus]
     operators: list[OperatorStatus] = msgspec.field(default_factory=list)
 
 
 class ListPeers(ClientRequest, frozen=True, tag="list_peers"):
+    """A request for the status of all members."""
+
     reply = PeersListed
     right = "read"
 
 
 class CancelTransfer(ClientRequest, frozen=True, tag="cancel_transfer"):
+    """A request to cancel the running transfer with this `id`."""
+
     id: str
     reply = Done
 
 
-# -- members, settings, collecting
+# -- members, settings, garbage collection
 
 
 class Invited(Message, frozen=True, tag="invited"):
-    """An invitation. Whoever has its `line` can join until it is used or expires."""
+    """A new invitation. Anyone who has its `line` can join the cluster until it is used or expires."""
 
     line: str
     role: str
@@ -654,16 +703,18 @@ class Invited(Message, frozen=True, tag="invited"):
 
 
 class Invite(Message, frozen=True, tag="invite"):
+    """A request for an invitation with which a machine can join in `role`. It expires after `expires_s`."""
+
     role: str = "full"
     expires_s: float = 3600.0
-    addresses: bool = True  # False: a shorter line, for a joiner on the same local network
-    can: str = ""  # the right of an operator: read, store or manage; empty: manage
+    addresses: bool = True  # False gives a shorter invitation, for a machine on the same local network
+    can: str = ""  # an operator's permission: read, store or manage; empty means manage
     reply = Invited
     senders = CLIENTS | RECOVERY
 
 
 class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):
-    """Remove a member permanently. Refused without `force` if files would lose their last copies."""
+    """A request to remove a member permanently. Without `force`, it is refused if files would lose their last copy."""
 
     node: str
     force: bool = False
@@ -671,14 +722,14 @@ class RemoveMember(ClientRequest, frozen=True, tag="remove_member"):
 
 
 class ConfirmRecovery(Message, frozen=True, tag="confirm_recovery"):
-    """The recovery sheet is in a safe place: `status` stops reminding of it."""
+    """A user's confirmation that the recovery sheet is in a safe place. It ends the reminder in `status`."""
 
     reply = Done
     senders = LOCAL
 
 
 class SettingEntry(msgspec.Struct, frozen=True):
-    """A cluster setting: its value, default, bounds (both allowed) and meaning."""
+    """A cluster setting with its value, default, inclusive bounds (`least`, `most`) and description (`means`)."""
 
     name: str
     value: int
@@ -689,21 +740,21 @@ class SettingEntry(msgspec.Struct, frozen=True):
 
 
 class SettingsListed(Message, frozen=True, tag="settings_listed"):
-    """All settings. `stale`: no leader confirmed them."""
+    """All cluster settings. `stale` is true if no leader confirmed them."""
 
     settings: list[SettingEntry]
     stale: bool
 
 
 class GetSettings(ClientRequest, frozen=True, tag="get_settings"):
-    """Request the cluster's settings."""
+    """A request for the cluster's settings."""
 
     reply = SettingsListed
     right = "read"
 
 
 class ChangeSetting(ClientRequest, frozen=True, tag="change_setting"):
-    """Change one setting of the whole cluster. Refused for an unknown name or a value out of bounds."""
+    """A request to change one cluster setting. It is refused if the name is unknown or the value is out of bounds."""
 
     name: str
     value: int
@@ -711,7 +762,10 @@ class ChangeSetting(ClientRequest, frozen=True, tag="change_setting"):
 
 
 class CollectReported(Message, frozen=True, tag="collect_reported"):
-    """What was condemned, or would be (`dry_run`), and what waits after that. `off`: why nothing may be deleted now."""
+    """The result of garbage collection: the chunks that were condemned, or would be in a dry run.
+
+    `pending` is the garbage that remains afterwards. `off` explains why nothing may be deleted now, or is empty.
+    """
 
     chunks: int
     bytes: int
@@ -720,7 +774,7 @@ class CollectReported(Message, frozen=True, tag="collect_reported"):
 
 
 class CollectNow(ClientRequest, frozen=True, tag="collect_now"):
-    """Delete chunks whose grace time has passed; with `dry_run`, only count them."""
+    """A request to garbage-collect the chunks whose grace period has passed. With `dry_run`, they are only counted."""
 
     dry_run: bool = False
     reply = CollectReported
@@ -730,17 +784,19 @@ class CollectNow(ClientRequest, frozen=True, tag="collect_now"):
 
 
 class WatchStarted(Message, frozen=True, tag="watch_started"):
-    """Events follow as interim messages until the client cancels the request."""
+    """The response to Watch. Events follow as interim messages until the client cancels the request."""
 
 
 class Watch(ClientRequest, frozen=True, tag="watch"):
-    """Request events. `interval_s`: longest time between two StatusReported (0.1 to 60).
+    """A request to subscribe to the node's events.
 
-    `quiet_s`: leave out an unchanged StatusReported until this time has passed; 0: leave out none.
-    `gateway`: the client is a gateway at this address. PeerStatus lists it while it watches, and it gets no events.
-    `folder`: the client synchronises this folder. NodeStatus lists it in the same way.
-    `since`: first a KeyChanged for each version with a greater number that is still stored; 0: only new ones.
-    `recorded`: first the EventRecorded that the node has kept since it started.
+    - `interval_s` is the longest time between two StatusReported events (0.1 to 60).
+    - `quiet_s` suppresses an unchanged StatusReported until this time has passed; 0 suppresses none.
+    - `gateway` registers the client as a gateway at this address. PeerStatus lists it while it watches, and it gets no
+      events.
+    - `folder` registers a folder that the client syncs. NodeStatus lists it while the client watches.
+    - `since` first replays a KeyChanged for each stored version with a higher number; 0 sends only new changes.
+    - `recorded` first replays the EventRecorded messages that the node has kept since it started.
     """
 
     interval_s: float = 1.0
@@ -754,39 +810,39 @@ class Watch(ClientRequest, frozen=True, tag="watch"):
 
 
 class StatusReported(Message, frozen=True, tag="status_reported"):
-    """The state of the node, at first and after each change."""
+    """An event with the node's status, sent when watching starts and after each change."""
 
     status: NodeStatus
 
 
 class TransferReported(Message, frozen=True, tag="transfer_reported"):
-    """A transfer has begun, moved on or ended."""
+    """An event: a transfer has started, made progress or ended."""
 
     transfer: Transfer
 
 
 class KeyChanged(Message, frozen=True, tag="key_changed"):
-    """A key has a new current version, or was removed (`entry.removed`)."""
+    """An event: a key has a new current version, or was removed (`entry.removed`)."""
 
     entry: KeyEntry
 
 
 class PeerConnected(Message, frozen=True, tag="peer_connected"):
-    """A link to `node` was opened."""
+    """An event: a connection to `node` was opened."""
 
     node: str
     address: str
 
 
 class PeerLost(Message, frozen=True, tag="peer_lost"):
-    """The link to `node` has ended."""
+    """An event: the connection to `node` has ended."""
 
     node: str
     reason: str
 
 
 class ChunkDamaged(Message, frozen=True, tag="chunk_damaged"):
-    """A damaged copy was found on `node`. It was set aside and is being replaced."""
+    """An event: a damaged copy of a chunk was found on `node`. It was quarantined and is being replaced."""
 
     node: str
     address: str
@@ -794,7 +850,7 @@ class ChunkDamaged(Message, frozen=True, tag="chunk_damaged"):
 
 
 class EventRecorded(Message, frozen=True, tag="event_recorded"):
-    """A line for the event log. `level`: info, warning or error."""
+    """An event with a line for the event log. `level` is "info", "warning" or "error"."""
 
     wall_ms: int
     level: str
@@ -802,6 +858,6 @@ class EventRecorded(Message, frozen=True, tag="event_recorded"):
 
 
 class EventsDropped(Message, frozen=True, tag="events_dropped"):
-    """This watcher was too slow and missed `count` events. The next StatusReported is complete again."""
+    """An event: the client read too slowly and missed `count` events. The next StatusReported is complete again."""
 
     count: int

@@ -1,13 +1,13 @@
-"""The frames of a link: a header of ten bytes and a payload.
+"""The frames sent over a link, each a ten-byte header and a payload.
 
-    length  u32   bytes after this field: 6 + those of the payload
-    kind    u8    what the payload is: `Kind`
+    length  u32   bytes after this field: 6 + the size of the payload
+    kind    u8    the type of the payload: `Kind`
     flags   u8    depends on the kind: `MessageFlag`, `END` on DATA, else 0
     id      u32   the exchange; 0 for HELLO, PING, PONG, GOODBYE and one-way messages
     payload
 
 All numbers are big-endian. `parse_header` decides from the header alone whether a frame is acceptable, before anything
-is allocated or awaited for its payload. Each kind has its own limit. `transport/streams.py` reads the payloads.
+is allocated or awaited for its payload. Each kind has its own size limit. `transport/streams.py` reads the payloads.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _CREDIT = struct.Struct(">I")
 
 
 class Kind(IntEnum):
-    """What a frame contains. Numbers never change their meaning; an unknown one is a protocol error."""
+    """The type of a frame. The numbers never change their meaning, and an unknown number is a protocol error."""
 
     HELLO = 1
     MESSAGE = 2
@@ -43,7 +43,7 @@ class Kind(IntEnum):
 
 
 class MessageFlag(IntEnum):
-    """The role of a MESSAGE in its exchange. `LAST` is added if no DATA of this side follows."""
+    """The role of a MESSAGE frame in its exchange. `LAST` is added if the sender will send no DATA after it."""
 
     REQUEST = 1
     REPLY = 2
@@ -51,7 +51,7 @@ class MessageFlag(IntEnum):
     ONE_WAY = 4
 
 
-LAST = 0x80  # on a request or reply: no DATA of this side follows
+LAST = 0x80  # on a request or reply: the sender will send no DATA after it
 END = 0x01  # on DATA: the stream is complete
 
 _MESSAGE_FLAGS = {
@@ -62,7 +62,7 @@ _MESSAGE_FLAGS = {
     MessageFlag.INTERIM,
     MessageFlag.ONE_WAY,
 }
-# (least, most) payload bytes of each kind. HELLO may set lower limits for MESSAGE and DATA.
+# Minimum and maximum payload size of each kind. HELLO may set lower limits for MESSAGE and DATA.
 _PAYLOAD_BYTES: dict[int, tuple[int, int]] = {
     Kind.HELLO: (1, HELLO_BYTES_MAX),
     Kind.MESSAGE: (1, MESSAGE_BYTES_MAX),
@@ -77,7 +77,7 @@ _NO_EXCHANGE = {Kind.HELLO, Kind.PING, Kind.PONG, Kind.GOODBYE}
 
 
 class Header(NamedTuple):
-    """An accepted header. `size`: bytes of the payload."""
+    """A validated frame header. `size` is the size of the payload in bytes."""
 
     size: int
     kind: Kind
@@ -86,7 +86,10 @@ class Header(NamedTuple):
 
 
 def parse_header(buffer: bytes | bytearray | memoryview, offset: int = 0) -> Header:
-    """Read the ten bytes at `offset`. RemoteProtocolError: no such frame is allowed."""
+    """Parse the ten-byte frame header at `offset`.
+
+    Raises RemoteProtocolError if its kind, size, flags or id is not allowed.
+    """
     length, kind, flags, id_ = _HEADER.unpack_from(buffer, offset)
     size = length - _AFTER_LENGTH
     bounds = _PAYLOAD_BYTES.get(kind)
@@ -94,7 +97,7 @@ def parse_header(buffer: bytes | bytearray | memoryview, offset: int = 0) -> Hea
         raise RemoteProtocolError(f"frame of unknown kind {kind}")
     fewest, most = bounds
     if not fewest <= size <= most:
-        raise RemoteProtocolError(f"{Kind(kind).name} frame of {size} bytes, allowed are {fewest} to {most}")
+        raise RemoteProtocolError(f"{Kind(kind).name} frame of {size} bytes, expected {fewest} to {most}")
     if kind == Kind.MESSAGE:
         if flags not in _MESSAGE_FLAGS:
             raise RemoteProtocolError(f"MESSAGE frame with unknown flags {flags:#04x}")
@@ -104,26 +107,26 @@ def parse_header(buffer: bytes | bytearray | memoryview, offset: int = 0) -> Hea
             raise RemoteProtocolError(f"{Kind(kind).name} frame with unknown flags {flags:#04x}")
         exchange = kind not in _NO_EXCHANGE
     if exchange != (id_ != 0):
-        raise RemoteProtocolError(f"{Kind(kind).name} frame with id {id_}")
+        raise RemoteProtocolError(f"{Kind(kind).name} frame with invalid id {id_}")
     return Header(size, Kind(kind), flags, id_)
 
 
 def encode_header(kind: Kind, flags: int, id_: int, size: int) -> bytes:
-    """The header for a payload of `size` bytes."""
+    """Encode the frame header for a payload of `size` bytes."""
     return _HEADER.pack(size + _AFTER_LENGTH, kind, flags, id_)
 
 
 def encode_frame(kind: Kind, payload: bytes, *, flags: int = 0, id_: int = 0) -> bytes:
-    """Header and payload."""
+    """Encode a complete frame: the header followed by `payload`."""
     return encode_header(kind, flags, id_, len(payload)) + payload
 
 
 def encode_credit(size: int) -> bytes:
-    """The payload of CREDIT: how many more bytes may be sent on the stream."""
+    """Encode the payload of a CREDIT frame, which allows the peer to send `size` more bytes on the stream."""
     return _CREDIT.pack(size)
 
 
 def decode_credit(payload: bytes | bytearray | memoryview) -> int:
-    """The number in the payload of CREDIT. The header check has ensured its size."""
+    """Decode the byte count in a CREDIT payload. `parse_header` has already checked the payload's size."""
     size: int = _CREDIT.unpack(payload)[0]
     return size

@@ -1,4 +1,4 @@
-"""Messages with which clients find several keys at once."""
+"""Messages with which a client looks up several keys in one request."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dfs_core.encoding.message import ClientRequest, Message
 
 
 class FoundFile(msgspec.Struct, frozen=True):
-    """The current version of a key, with its content if it is short; or an error."""
+    """The result of looking up one key: its current version, with the content if it is short, or an error."""
 
     entry: KeyEntry | None = None
     content: bytes = b""
@@ -21,17 +21,17 @@ class FoundFile(msgspec.Struct, frozen=True):
 
 
 class FilesFound(Message, frozen=True, tag="files_found"):
-    """The answers in the order of the request. `stale`: no leader confirmed the catalog."""
+    """The response to FindFiles: one result per key, in request order. `stale` is true if no leader confirmed them."""
 
     files: list[FoundFile]
     stale: bool
 
 
 class FindFiles(ClientRequest, frozen=True, tag="find_files"):
-    """Find the current versions of up to FOUND_FILES_MAX keys.
+    """A request for the current versions of up to FOUND_FILES_MAX keys.
 
-    The contents of those that have at most INLINE_BYTES_MAX bytes come with them, and those of up to `size_max` bytes
-    if they are at hand.
+    The response includes the content of files of at most INLINE_BYTES_MAX bytes, and of files of up to `size_max` bytes
+    if it is readily available.
     """
 
     keys: list[str]

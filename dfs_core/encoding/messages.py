@@ -1,7 +1,7 @@
-"""All messages by tag.
+"""The table of all message classes, by tag.
 
-They are collected from the modules with message classes. A new class there is known to both codecs, to the tests of all
-messages, and to `docs/make_protocol.py`.
+The classes are collected from the modules that define them, so a new class there is automatically known to both codecs,
+to the tests of all messages, and to `docs/make_protocol.py`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ RAFT_MESSAGES: tuple[type[msgspec.Struct], ...] = get_args(RaftMessage)
 
 
 def declared_in(module: ModuleType) -> tuple[type[Message], ...]:
-    """The message classes of a module in their order."""
+    """Return the message classes defined in `module`, in source order."""
     return tuple(
         value
         for value in vars(module).values()
@@ -48,7 +48,7 @@ ALL_MESSAGES: tuple[type[msgspec.Struct], ...] = (
 
 
 def tag_of(message: type[msgspec.Struct]) -> str:
-    """The tag of a message class. TypeError: it has none, so it is not a message."""
+    """Return the wire tag of a message class. Raises TypeError if the class has none, and so is not a message."""
     tag = message.__struct_config__.tag
     if not isinstance(tag, str):
         raise TypeError(f"{message.__name__} has no tag")
@@ -56,12 +56,12 @@ def tag_of(message: type[msgspec.Struct]) -> str:
 
 
 def senders_of(message: type[msgspec.Struct]) -> frozenset[str]:
-    """The roles that may send a message unasked. Raft's messages do not know links."""
+    """Return the roles that may send this message unsolicited. Raft messages declare none; any node may send them."""
     return NODES if message in RAFT_MESSAGES else getattr(message, "senders", frozenset())
 
 
 def right_for(message: type[msgspec.Struct]) -> str:
-    """The right that an operator needs to send a message."""
+    """Return the permission that an operator needs to send this message."""
     return getattr(message, "right", "manage")
 
 

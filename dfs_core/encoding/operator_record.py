@@ -1,7 +1,7 @@
-"""The document in an operator's folder: the cluster, its member list, and addresses.
+"""The file `operator` in an operator's directory, which records the cluster, its member list and node addresses.
 
-It is the file `operator`: a format marker, then msgpack. It contains no secret of the cluster. The operator's own key
-is in another file.
+The file consists of a format marker followed by msgpack. It contains no cluster secret. The operator's own key is in
+another file.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _MARKER = b"dfsO1\n"
 
 
 class OperatorRecord(msgspec.Struct, frozen=True):
-    """`members`: the newest known member list. `addresses`: those of nodes, the best first."""
+    """An operator's saved view of its cluster: the newest known member list, and node addresses with the best first."""
 
     cluster: bytes
     members: MembersKnown
@@ -28,12 +28,12 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def encode_operator(record: OperatorRecord) -> bytes:
-    """The document as bytes."""
+    """Encode an operator's record for its file."""
     return _MARKER + _encoder.encode(record)
 
 
 def decode_operator(data: bytes) -> OperatorRecord:
-    """ConfigError: it is damaged, or was written by a newer dfs."""
+    """Decode an operator's record. Raises ConfigError if it is damaged or was written by a newer dfs."""
     if not data.startswith(_MARKER):
         raise ConfigError(
             "the operator's record is damaged, or was written by a newer dfs: join again with a new invitation"

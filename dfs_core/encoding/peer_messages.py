@@ -1,8 +1,8 @@
-"""Messages between nodes.
+"""The messages that nodes send to each other.
 
-Raft's messages are defined with its state machine (`model/raft_types.py`), those about the cluster's health in
-`upkeep_messages`, because clients read the same reports. Cluster secrets are only sent between full nodes on the member
-list, in `HoldSecret` and `SecretTold`; their reprs hide them.
+Raft's messages are defined with its state machine (`model/raft_types.py`). Messages about the cluster's health are in
+`admin_messages`, because clients read the same reports. Cluster secrets are only sent between full nodes on the member
+list, in `HoldSecret` and `SecretTold`, whose reprs hide them.
 """
 
 from __future__ import annotations
@@ -15,28 +15,33 @@ from dfs_core.encoding.control_messages import Load
 from dfs_core.encoding.message import FULL, JOINER, NODES, OPERATOR, RECOVERY, Done, Message
 
 RawId = bytes  # for classes with a field called `bytes`
-BUCKET_SUM = struct.Struct(">H16sI")  # bucket, digest of its addresses, their number
+BUCKET_SUM = struct.Struct(">H16sI")  # partition, digest of its addresses, number of chunks
 CHUNK_HELD = struct.Struct(">32sI")  # address, bytes
 MISSING, GOOD, BAD = 0, 1, 2  # values in ChunksConfirmed
-TELLS_TERM = 10  # the first version of the protocol with AskTerm and the term in ReadIndex
+TELLS_TERM = 10  # the first protocol version with AskTerm and the term in ReadIndex
 
 
 # -- chunks
 
 
 class Stored(Message, frozen=True, tag="stored"):
-    """The holder has the chunk. `had`: it was there before. Not `durable`: not synced yet, as requested by `later`."""
+    """The response to StoreChunk: the node now has the chunk.
+
+    `had` is true if it already had the chunk. `durable` is false if the fsync was deferred, as `StoreChunk.later`
+    allows.
+    """
 
     had: bool
     durable: bool = True
 
 
 class StoreChunk(Message, frozen=True, tag="store_chunk"):
-    """Store an encrypted chunk of `size` bytes, which follow on the request's stream.
+    """A request to store an encrypted chunk of `size` bytes, which follow on the request's stream.
 
-    `as_of`: a log index; the holder first carries out all deletions up to it. `later`: nobody waits for this copy,
-    so the holder may answer first and sync it within ten seconds. `pass_on`: the receiver sends the chunk to the other
-    nodes that should hold it, after its answer. `copies`: how many these are in all; 0: the setting.
+    `as_of` is a log index; the receiver first carries out all deletions up to it. `later` allows the receiver to
+    respond first and fsync within ten seconds, because the upload does not wait for this copy. With `pass_on`, the
+    receiver forwards the chunk to the other nodes that should hold it, after responding. `copies` is the chunk's target
+    number of copies, or 0 for the cluster's setting.
     """
 
     address: bytes
@@ -50,10 +55,11 @@ class StoreChunk(Message, frozen=True, tag="store_chunk"):
 
 
 class StoreChunks(Message, frozen=True, tag="store_chunks"):
-    """Store several encrypted chunks, whose bytes follow one after the other on the request's stream: `size` in all.
+    """A request to store several encrypted chunks, whose `size` bytes in total follow on the request's stream.
 
-    `addresses`: 32 bytes each, concatenated; `sizes`: of each. `as_of`, `pass_on` and `copies` as in StoreChunk. The
-    reply comes when all are durable. Failed: some may be stored nevertheless.
+    `addresses` are 32 bytes each, concatenated, and `sizes` gives the size of each chunk. `as_of`, `pass_on` and
+    `copies` are as in StoreChunk. The response is sent once all chunks are durable. If the request fails, some of them
+    may still have been stored.
     """
 
     addresses: bytes
@@ -67,13 +73,13 @@ class StoreChunks(Message, frozen=True, tag="store_chunks"):
 
 
 class ChunkFollows(Message, frozen=True, tag="chunk_follows"):
-    """The chunk's `size` bytes follow on the request's stream."""
+    """The response to FetchChunk: the chunk's `size` bytes follow on the request's stream."""
 
     size: int
 
 
 class FetchChunk(Message, frozen=True, tag="fetch_chunk"):
-    """Request a chunk. The reply is ChunkFollows and its bytes, or Failed(chunk_not_found or chunk_corrupt)."""
+    """A request for one chunk. The response is ChunkFollows, or Failed(chunk_not_found or chunk_corrupt)."""
 
     address: bytes
     reply = ChunkFollows
@@ -81,9 +87,10 @@ class FetchChunk(Message, frozen=True, tag="fetch_chunk"):
 
 
 class ChunksFollow(Message, frozen=True, tag="chunks_follow"):
-    """The chunks follow one after the other on the request's stream: `size` bytes in all, `sizes` of each.
+    """The response to FetchChunks: the chunks, `size` bytes in total, follow on the request's stream.
 
-    0: this node does not provide the chunk in this way; `fetch_chunk` does, or tells why not.
+    `sizes` gives the size of each chunk. A size of 0 means that the chunk is not included; FetchChunk returns it or
+    reports the reason.
     """
 
     sizes: list[int]
@@ -91,7 +98,7 @@ class ChunksFollow(Message, frozen=True, tag="chunks_follow"):
 
 
 class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
-    """Request several chunks of at most `size_max` bytes in all. `addresses`: 32 bytes each, concatenated."""
+    """A request for several chunks, up to `size_max` bytes in total. `addresses` are 32 bytes each, concatenated."""
 
     addresses: bytes
     size_max: int
@@ -100,15 +107,16 @@ class FetchChunks(Message, frozen=True, tag="fetch_chunks"):
 
 
 class ChunksHeld(Message, frozen=True, tag="chunks_held"):
-    """One byte for each requested address, in order: 1 held, 0 not held."""
+    """The response to AskChunks: one byte per requested address, in order, which is 1 if the node holds the chunk."""
 
     held: bytes
 
 
 class AskChunks(Message, frozen=True, tag="ask_chunks"):
-    """Which of these chunks does the node hold? `addresses`: 32 bytes each, concatenated. `as_of` as in StoreChunk.
+    """A query for which of these chunks the receiver holds. `addresses` are 32 bytes each, concatenated.
 
-    `settle`: first sync those that were stored with `later`.
+    `as_of` is as in StoreChunk. With `settle`, the receiver first flushes those chunks whose fsync was deferred
+    (`StoreChunk.later`).
     """
 
     addresses: bytes
@@ -119,14 +127,20 @@ class AskChunks(Message, frozen=True, tag="ask_chunks"):
 
 
 class ChunkChecked(Message, frozen=True, tag="chunk_checked"):
-    """`held`: the node has a good copy. `damaged`: a damaged copy was found and set aside."""
+    """The response to CheckChunk.
+
+    `held` is true if the node has a good copy. `damaged` is true if it found a damaged copy and quarantined it.
+    """
 
     held: bool
     damaged: bool
 
 
 class CheckChunk(Message, frozen=True, tag="check_chunk"):
-    """A reader got damaged bytes or none: read the copy again, set it aside if it is damaged, and fetch a good one."""
+    """A request to verify a copy of a chunk, sent after a reader got damaged bytes or none from the receiver.
+
+    The receiver reads its copy again, quarantines it if it is damaged, and fetches a good copy.
+    """
 
     address: bytes
     reply = ChunkChecked
@@ -134,19 +148,21 @@ class CheckChunk(Message, frozen=True, tag="check_chunk"):
 
 
 class ChunksConfirmed(Message, frozen=True, tag="chunks_confirmed"):
-    """One byte for each requested address, in order: 0 not held, 1 read completely and good, 2 damaged and set
-    aside.
+    """The response to ConfirmChunks: one byte per requested address, in order.
+
+    The byte is 0 if the chunk is not held, 1 if it was read completely and is good, and 2 if it was damaged and
+    quarantined.
     """
 
     found: bytes
 
 
 class ConfirmChunks(Message, frozen=True, tag="confirm_chunks"):
-    """Does the node have good copies of these chunks, and must it keep them under the layout of this revision?
+    """A query whether the receiver has good copies of these chunks and must keep them under layout `revision`.
 
-    The sender wants to delete its own copies. Each copy is read from disk and hashed. Failed(stale_layout): the
-    node has another revision. `as_of` as in StoreChunk. `addresses`: 32 bytes each, at most CONFIRM_CHUNKS_MAX.
-    `copies`: as in ReleaseChunks.
+    The sender wants to delete its own copies. The receiver reads and hashes each copy, and responds with
+    Failed(stale_layout) if it has another revision. `addresses` are 32 bytes each, at most CONFIRM_CHUNKS_MAX of them.
+    `as_of` is as in StoreChunk, and `copies` as in ReleaseChunks.
     """
 
     addresses: bytes
@@ -158,16 +174,17 @@ class ConfirmChunks(Message, frozen=True, tag="confirm_chunks"):
 
 
 class HurryRepair(Message, frozen=True, tag="hurry_repair"):
-    """Start all waiting repairs now; on the leader, also audit everything."""
+    """A request to start all pending repairs now. The leader also starts a full audit."""
 
     reply = Done
     senders = NODES
 
 
 class LaneOffered(Message, frozen=True, tag="lane_offered"):
-    """Open another connection and send `token` first. Everything else on it is encrypted with `secret`.
+    """The response to AskLane: the credentials for opening a lane, an extra connection for chunk data.
 
-    Both are valid for one connection and a few seconds.
+    The requester sends `token` first, and everything after it is encrypted with `secret`. Both are valid for one
+    connection and a few seconds.
     """
 
     token: bytes
@@ -178,15 +195,20 @@ class LaneOffered(Message, frozen=True, tag="lane_offered"):
 
 
 class AskLane(Message, frozen=True, tag="ask_lane"):
-    """Request a lane. Failed(not_allowed): there are as many lanes as allowed, or this node offers none."""
+    """A request for a lane, an extra connection for chunk data.
+
+    The response is Failed(not_allowed) if the limit of lanes is reached or the receiver offers none.
+    """
 
     reply = LaneOffered
     senders = NODES
 
 
 class Relay(Message, frozen=True, tag="relay"):
-    """Pass the bytes of the request's stream to `node`, and its bytes back; if `node` is the receiver, take them as a
-    new connection. No bytes follow before the reply. Failed(peer_unreachable): there is no link to `node`.
+    """A request to relay the request's stream to and from `node`, for two nodes that cannot connect directly.
+
+    If `node` is the receiver itself, it treats the stream as a new incoming connection. No bytes are sent before the
+    response, which is Failed(peer_unreachable) if the receiver has no link to `node`.
     """
 
     node: bytes
@@ -198,14 +220,17 @@ class Relay(Message, frozen=True, tag="relay"):
 
 
 class Proposed(Message, frozen=True, tag="proposed"):
-    """The leader has appended the commands at `index` in `term`. They are not committed yet."""
+    """The response to Propose: the leader appended the commands at `index` in `term`. They are not committed yet."""
 
     term: int
     index: int
 
 
 class Propose(Message, frozen=True, tag="propose"):
-    """Append these encoded commands to the log. Failed(not_leader) names the leader if it is known."""
+    """A request that the leader append these encoded commands to the log.
+
+    Any other node responds with Failed(not_leader), which names the leader if it is known.
+    """
 
     commands: list[bytes]
     reply = Proposed
@@ -213,15 +238,15 @@ class Propose(Message, frozen=True, tag="propose"):
 
 
 class CommitIndex(Message, frozen=True, tag="commit_index"):
-    """Everything acknowledged before the request is at or below `index`."""
+    """The response to ReadIndex: every write that was acknowledged before the request is at or below `index`."""
 
     index: int
 
 
 class LogPlace(Message, frozen=True, tag="log_place"):
-    """The newest log entry that every full voter has on disk, and who votes there. `index` 0: there is none.
+    """The response to AskLogPlace: the newest entry that every voting full node has on disk, and its configuration.
 
-    `leader_index`: the newest committed one that the leader has on disk.
+    `index` is 0 if there is no such entry. `leader_index` is the newest committed entry that the leader has on disk.
     """
 
     index: int
@@ -233,28 +258,32 @@ class LogPlace(Message, frozen=True, tag="log_place"):
 
 
 class AskLogPlace(Message, frozen=True, tag="ask_log_place"):
-    """What may a witness forget? Answered by the leader."""
+    """A witness's request to the leader for the log position up to which it may discard entries."""
 
     reply = LogPlace
     senders = NODES
 
 
 class TermTold(Message, frozen=True, tag="term_told"):
-    """The node was in this term after it was asked. 0: it does not vote, or has lost some of what it knew."""
+    """The response to AskTerm: the node's current Raft term, or 0 if it does not vote or has lost log state."""
 
     term: int
 
 
 class AskTerm(Message, frozen=True, tag="ask_term"):
-    """In which term is a voter? A leader asks this for reads: a majority in its term has elected nobody else."""
+    """A leader's request for a voter's current term, to confirm reads.
+
+    If a majority is still in the leader's term, no newer leader has been elected.
+    """
 
     reply = TermTold
     senders = FULL
 
 
 class ReadIndex(Message, frozen=True, tag="read_index"):
-    """Up to which index must a node apply the log to see every acknowledged write? The leader first confirms that it
-    leads. `term`: as in `TermTold`, of the node that asks.
+    """A request for the log index that a node must apply to see every acknowledged write (Raft's ReadIndex).
+
+    The leader confirms its leadership before it responds. `term` is the requesting node's term, as in `TermTold`.
     """
 
     term: int = 0
@@ -263,9 +292,9 @@ class ReadIndex(Message, frozen=True, tag="read_index"):
 
 
 class SnapshotPage(Message, frozen=True, tag="snapshot_page"):
-    """`size` bytes of the snapshot file from `offset` follow on the request's stream.
+    """The response to FetchSnapshot: `size` bytes of the snapshot file, from `offset`, follow on the request's stream.
 
-    `snapshot`: BLAKE3 of the whole file, which has `total` bytes and contains the catalog at log index `index`.
+    `snapshot` is the BLAKE3 of the whole file, which has `total` bytes and contains the catalog at log index `index`.
     """
 
     snapshot: bytes
@@ -276,10 +305,10 @@ class SnapshotPage(Message, frozen=True, tag="snapshot_page"):
 
 
 class FetchSnapshot(Message, frozen=True, tag="fetch_snapshot"):
-    """Request a page of a catalog snapshot for log index `index` or later.
+    """A request for one page of a catalog snapshot that was taken at log index `index` or later.
 
-    `snapshot` and `offset`: continue there. If that snapshot is gone, the reply is the first page of another one.
-    `term`: that of the entry at `index`, which is committed. 0: unknown.
+    `snapshot` and `offset` continue an earlier download. If that snapshot is gone, the response is the first page of
+    another one. `term` is the term of the committed entry at `index`, or 0 if unknown.
     """
 
     index: int
@@ -294,10 +323,10 @@ class FetchSnapshot(Message, frozen=True, tag="fetch_snapshot"):
 
 
 class MemberRecord(msgspec.Struct, frozen=True):
-    """A member in messages and in the catalog. `certificate`: DER. `capacity`: bytes.
+    """A cluster member as encoded in messages and in the catalog. `certificate` is DER, and `capacity` is in bytes.
 
-    `can`: the right of an operator; empty: everything. `invited_by`: the member who asked for its invitation; empty:
-    unknown.
+    `can` is an operator's permission, or empty for all permissions. `invited_by` is the member that requested its
+    invitation, or empty if unknown.
     """
 
     node: bytes
@@ -310,24 +339,24 @@ class MemberRecord(msgspec.Struct, frozen=True):
     joined_at: int = 0
     can: str = ""
     invited_by: bytes = b""
-    away_ms: int = 0  # for how long it may be away without being missed
+    away_ms: int = 0  # how long an intermittent node may be offline; 0 for other nodes
     witness: bool = False
 
 
 class MembersKnown(Message, frozen=True, tag="members_known"):
-    """The member list at log index `revision`, the wanted copies, and the voters as the sender knows them."""
+    """The member list at log index `revision`, with the target number of copies and the known voters."""
 
     revision: int
     copies: int
     members: list[MemberRecord]
     voters: list[bytes] = msgspec.field(default_factory=list)
-    generation: int = 0  # of the log, with its id
+    generation: int = 0  # generation of the log
     generation_id: bytes = b""
-    vault_copies: int = 0  # copies of each chunk that belong on vaults; 0: no rule
+    vault_copies: int = 0  # copies of each chunk that belong on vaults; 0 if there is no such rule
 
 
 class AskMembers(Message, frozen=True, tag="ask_members"):
-    """Request the member list if it is newer than `revision`; otherwise the reply has no members."""
+    """A request for the member list. If the list is not newer than `revision`, the response contains no members."""
 
     revision: int
     reply = MembersKnown
@@ -336,7 +365,10 @@ class AskMembers(Message, frozen=True, tag="ask_members"):
 
 
 class Admitted(Message, frozen=True, tag="admitted"):
-    """The joiner is a member. `secrets`: the encoded cluster secrets for a full node, else empty."""
+    """The response to Redeem: the joining node is now a member.
+
+    `secrets` contains the encoded cluster secrets for a full node, and is empty for other roles.
+    """
 
     cluster: bytes
     role: str
@@ -344,13 +376,13 @@ class Admitted(Message, frozen=True, tag="admitted"):
     copies: int
     members: list[MemberRecord]
     secrets: bytes
-    generation: int = 0  # of the log, with its id
+    generation: int = 0  # generation of the log
     generation_id: bytes = b""
     vault_copies: int = 0  # as in MembersKnown
 
 
 class TakeName(Message, frozen=True, tag="take_name"):
-    """Use this name from now on, and tell all others. Only for nodes that have announced a name."""
+    """A request that the receiver adopt this name and announce it. Sent only to nodes that have announced a name."""
 
     name: str
     reply = Done
@@ -358,11 +390,11 @@ class TakeName(Message, frozen=True, tag="take_name"):
 
 
 class Redeem(Message, frozen=True, tag="redeem"):
-    """Redeem an invitation. This is the only message of a joiner, on a link that is pinned to the inviter's key.
+    """A request to redeem an invitation. It is a joining node's only message, on a link pinned to the inviter's key.
 
-    `proof`: the joiner's signature of the transcript (`crypto/invitation.py`). The same key gets the same answer
-    again; other keys are refused. `level`: the newest level that the joiner's program knows (`model/layout.py`).
-    `name`: its signed name record, or empty.
+    `proof` is the joining node's signature of the transcript (`crypto/invitation.py`). Repeating the request with the
+    same key gets the same response; other keys are refused. `level` is the newest feature level that the joining node
+    supports (`model/layout.py`). `name` is its signed name record, or empty.
     """
 
     secret: bytes
@@ -379,7 +411,10 @@ class Redeem(Message, frozen=True, tag="redeem"):
 
 
 class Visited(Message, frozen=True, tag="visited"):
-    """The sender's clock, and why it could not open another link to the receiver; empty if it could, at `address`."""
+    """The response to AskVisit: the responder's clock, and the result of its attempt to connect back.
+
+    On success, `error` is empty and `address` is the address that worked.
+    """
 
     wall_ms: int
     error: str = ""
@@ -387,16 +422,19 @@ class Visited(Message, frozen=True, tag="visited"):
 
 
 class AskVisit(Message, frozen=True, tag="ask_visit"):
-    """Dial me at the addresses that I have announced. Only for nodes that have announced a name."""
+    """A request that the receiver connect back to the sender's announced addresses, as a connectivity check.
+
+    It is sent only to nodes that have announced a name, since older nodes do not support it.
+    """
 
     reply = Visited
     senders = NODES
 
 
 class ShareAddresses(Message, frozen=True, tag="share_addresses"):
-    """Signed address records (`crypto.identity.AddressRecord`) and name records (`crypto.names.NameRecord`). One-way.
+    """A one-way message that distributes signed address and name records, each verified by its own signature.
 
-    Each is verified by its own signature.
+    See `crypto.identity.AddressRecord` and `crypto.signed_names.NameRecord`.
     """
 
     records: list[bytes]
@@ -404,18 +442,18 @@ class ShareAddresses(Message, frozen=True, tag="share_addresses"):
     senders = NODES
 
 
-# -- what a node tells about itself
+# -- node reports
 
 
 class Silence(msgspec.Struct, frozen=True):
-    """The sender has not heard `node` for `silent_s` seconds, or has lost its link to it."""
+    """A report that the sender has received nothing from `node` for `silent_s` seconds, or has lost its link to it."""
 
     node: RawId
     silent_s: float
 
 
 class Met(msgspec.Struct, frozen=True):
-    """The latest start of a voter that the sender has met."""
+    """The latest incarnation of a voter that the sender has seen (`model/incarnation.py`)."""
 
     node: RawId
     boot: int
@@ -423,14 +461,14 @@ class Met(msgspec.Struct, frozen=True):
 
 
 class OperatorSeen(msgspec.Struct, frozen=True):
-    """When an operator last asked this node for something, by this node's clock."""
+    """The time of an operator's last request to the reporting node, by that node's wall clock."""
 
     node: RawId
     wall_s: float
 
 
 class CatalogDigest(msgspec.Struct, frozen=True):
-    """The digest of a catalog's rows after log entry `index`. It is the same on all nodes."""
+    """The digest of a catalog's rows after log entry `index`. It is the same on every node whose catalog is intact."""
 
     index: int
     digest: bytes
@@ -440,60 +478,61 @@ class NodeReport(msgspec.Struct, frozen=True):
     """The state of a node, sent by `server/members/heartbeat.py` and shown by `status`, `peers` and the dashboard."""
 
     node: RawId
-    boot: int  # raised at every start
+    boot: int  # incarnation number, incremented at every start
     version: str
     started_s: float  # seconds since this process became ready
     role: str
     state: str  # starting | ready | stopping
     applied: int  # log index
-    leader: RawId  # empty: unknown
+    leader: RawId  # empty if unknown
     term: int
     chunks: int
     bytes: int
     capacity: int
     free: int
-    stored_bytes: int = 0  # from stores, since the start
-    served_bytes: int = 0  # to readers and peers, since the start
+    stored_bytes: int = 0  # uploaded through this node since it started
+    served_bytes: int = 0  # sent to readers and peers since it started
     durable: bool = True
     resync_length: int = 0
-    damaged: int = 0  # damaged copies found since the start
+    damaged: int = 0  # damaged copies found since it started
     silences: list[Silence] = []  # members that the sender does not see as up
-    fence: int = 0  # deletions up to this log index are carried out, durably
+    fence: int = 0  # GC fence: deletions up to this log index are durably done
     snapshot: int = 0  # number of the newest catalog snapshot to which it has saved a pointer
     secret_epoch: int = 0  # epoch of the recovery authority that it has saved
-    repair_bytes_s: int = 0  # cluster settings for vaults, as far as a full node has read the log
+    repair_bytes_s: int = 0  # cluster settings for vaults, as of the log position that this full node has applied
     scrub_ms: int = 0
-    log_term: int = 0  # the highest durable term in its log; 0: no log
+    log_term: int = 0  # the highest durable term in its log; 0 if it has no log
     met: list[Met] = []
-    level: int = 0  # the newest that its program knows (`model/layout.py`)
-    gateways: list[str] = []  # addresses of the gateways that run beside it
+    level: int = 0  # the newest feature level that it supports (`model/layout.py`)
+    gateways: list[str] = []  # addresses of the gateways that are attached to it
     operators: list[OperatorSeen] = []
-    digests: list[CatalogDigest] = []  # of its catalog, at its newest entries and at the last regular one
-    past_ms: int = 0  # when the oldest catalog snapshot that this vault still has arrived there; 0: not recorded
-    alerts: str = ""  # a sum of its `AlertBook`; empty: it has none
-    detours: list[RawId] = []  # members that the sender reaches only through another one
+    digests: list[CatalogDigest] = []  # catalog digests at its newest entries and at the last periodic checkpoint
+    past_ms: int = 0  # arrival time of the oldest catalog snapshot on this vault; 0 if not recorded
+    alerts: str = ""  # checksum of its `AlertBook`; empty if it has none
+    detours: list[RawId] = []  # members that the sender reaches only through a relay
     load: Load = Load()
-    disk: str = ""  # the same for all nodes that share free space (`mounts.disk_of`); empty: unknown
-    disk_free: int = 0  # space for chunks on this disk, also beyond the capacity
-    coming: int = 0  # bytes of files that were promised room and are still to come (`server/api/reservations.py`)
-    # Bytes of its failed stores that are deleted when somebody needs the room, one copy; 1: the last are being deleted.
+    disk: str = ""  # equal for nodes that share free space (`mounts.disk_of`); empty if unknown
+    disk_free: int = 0  # space for chunks on this disk, including space beyond the node's capacity
+    coming: int = 0  # bytes reserved for uploads that have not arrived yet (`server/api/reservations.py`)
+    # Bytes of its failed uploads (one copy), which are deleted when space is needed; 1 while the last are deleted.
     left_over: int = 0
-    held: int = 0  # bytes that this vault holds although it was ordered to delete them
-    waiting: list[str] = []  # names of its clients' machines where a synchronised folder waits for an answer
+    held: int = 0  # bytes in this vault's deletion hold
+    waiting: list[str] = []  # client machines on which a synced folder waits for the user's confirmation
 
 
 class ReportNode(Message, frozen=True, tag="report_node"):
-    """The sender's state. One-way."""
+    """A one-way message with the sender's current state."""
 
     report: NodeReport
     senders = NODES
 
 
 class PassEntries(Message, frozen=True, tag="pass_entries"):
-    """Log entries that far members pass on to each other, so that a slow line carries them once. One-way.
+    """A one-way message in which high-latency members forward log entries, so that a slow link carries them only once.
 
-    `packed` is an AppendEntries in MessagePack, compressed with zlib. The receiver takes it as if `leader` had sent it,
-    and then sends it to the first member in `then`, with the others left there. Answers go to the leader.
+    `packed` is an AppendEntries in MessagePack, compressed with zlib. The receiver processes it as if `leader` had sent
+    it, and then forwards it to the first member in `then`, with the remaining members as the new `then`. Responses go
+    to the leader.
     """
 
     leader: bytes
@@ -506,11 +545,11 @@ class PassEntries(Message, frozen=True, tag="pass_entries"):
 
 
 class InventoryKnown(Message, frozen=True, tag="inventory_known"):
-    """The buckets that changed after `since`, each a BUCKET_SUM. Once `counted`, buckets that were never sent are
-    empty.
+    """The response to AskInventory: the sums of the partitions that changed after `since`, each a PARTITION_SUM.
 
-    `nonce` is drawn when the node starts; if it differs from the requested one, all buckets are sent. Not
-    `counted`: the node is still reading its chunks and sends only the buckets that it has read.
+    `nonce` is chosen at random when the node starts; if it differs from the requested nonce, all partitions are sent.
+    While `counted` is false, the node is still scanning its chunks and sends only the partitions that it has scanned.
+    Once it is true, any partition that was never sent is empty.
     """
 
     nonce: bytes
@@ -520,7 +559,10 @@ class InventoryKnown(Message, frozen=True, tag="inventory_known"):
 
 
 class AskInventory(Message, frozen=True, tag="ask_inventory"):
-    """Request changes of the inventory. `nonce` and `since`: from the last reply; empty and 0: everything."""
+    """A request for the changes to a node's chunk inventory.
+
+    `nonce` and `since` come from the previous response. Leave them empty and 0 to get the whole inventory.
+    """
 
     nonce: bytes = b""
     since: int = 0
@@ -529,14 +571,17 @@ class AskInventory(Message, frozen=True, tag="ask_inventory"):
 
 
 class BucketListed(Message, frozen=True, tag="bucket_listed"):
-    """Chunks in address order, each a CHUNK_HELD. `more`: continue after the last one."""
+    """The response to AskBucket: one page of a partition's chunks in address order, each a CHUNK_HELD.
+
+    If `more` is true, continue after the last chunk.
+    """
 
     chunks: bytes
     more: bool
 
 
 class AskBucket(Message, frozen=True, tag="ask_bucket"):
-    """Request the chunks of this bucket behind `after` (empty: from the beginning)."""
+    """A request for the chunks that a node holds in partition `bucket`, after address `after` (empty for the start)."""
 
     bucket: int
     after: bytes = b""
@@ -545,11 +590,10 @@ class AskBucket(Message, frozen=True, tag="ask_bucket"):
 
 
 class OweChunks(Message, frozen=True, tag="owe_chunks"):
-    """The receiver should hold these chunks and does not. `copies`: one byte for each chunk, how many other copies
-    exist.
+    """A request that the receiver fetch these chunks, which it should hold under layout `revision` but does not.
 
-    Valid for the layout of this revision. The reply is sent once they are noted durably. `addresses`: 32 bytes
-    each, at most OWE_CHUNKS_MAX.
+    `addresses` are 32 bytes each, at most OWE_CHUNKS_MAX of them. `copies` has one byte per chunk: the number of copies
+    that exist elsewhere. The response is sent once the pending repairs are recorded durably.
     """
 
     addresses: bytes
@@ -560,12 +604,12 @@ class OweChunks(Message, frozen=True, tag="owe_chunks"):
 
 
 class ReleaseChunks(Message, frozen=True, tag="release_chunks"):
-    """The receiver holds these chunks, but under the layout of this revision they belong to other nodes, which have
-    them.
+    """A hint that the receiver may delete these chunks: under layout `revision` their proper holders have them.
 
-    This is a hint: before it deletes a copy, the node asks every placed holder for a confirmation. `as_of`: the
-    newest deletion that the sender has applied. Limits as for OweChunks. `copies`: one byte for each chunk, how many it
-    needs, or 0 for the setting; empty: no folder has a number of its own.
+    Before it deletes a copy, the receiver gets a confirmation from every node that should hold the chunk. `as_of` is
+    the log index of the newest deletion that the sender has applied. The limits are as for OweChunks. `copies` has one
+    byte per chunk: its target number of copies, or 0 for the cluster's setting. It is empty if no folder has its own
+    number.
     """
 
     addresses: bytes
@@ -577,9 +621,9 @@ class ReleaseChunks(Message, frozen=True, tag="release_chunks"):
 
 
 class VerdictTold(Message, frozen=True, tag="verdict_told"):
-    """The chunks that the entry `index` condemned and that are still without references, 32 bytes each.
+    """A deletion record: the chunks that log entry `index` condemned and that are still unreferenced.
 
-    Without addresses: there are no deletions up to `index`.
+    `addresses` are 32 bytes each. If there are none, nothing is to be deleted up to `index`.
     """
 
     index: int
@@ -587,7 +631,7 @@ class VerdictTold(Message, frozen=True, tag="verdict_told"):
 
 
 class AskVerdicts(Message, frozen=True, tag="ask_verdicts"):
-    """Request the next deletions behind log index `since`. Vaults ask every voter."""
+    """A request for the next deletion record after log index `since`. Vaults send it to every voter."""
 
     since: int
     reply = VerdictTold
@@ -598,7 +642,10 @@ class AskVerdicts(Message, frozen=True, tag="ask_verdicts"):
 
 
 class HoldSecret(Message, frozen=True, tag="hold_secret"):
-    """Save this secret for the next epoch. Sent between full nodes; the reply is sent once it is saved durably."""
+    """A request to save the secret of the next epoch.
+
+    It is sent only between full nodes. The response is sent once the secret is durable.
+    """
 
     number: int
     secret: bytes
@@ -610,7 +657,7 @@ class HoldSecret(Message, frozen=True, tag="hold_secret"):
 
 
 class SecretTold(Message, frozen=True, tag="secret_told"):
-    """The requested secret."""
+    """The response to AskSecret: the cluster secret of the requested epoch."""
 
     secret: bytes
 
@@ -619,8 +666,9 @@ class SecretTold(Message, frozen=True, tag="secret_told"):
 
 
 class AskSecret(Message, frozen=True, tag="ask_secret"):
-    """Request the secret of an epoch that began while this full node was away. Failed: the other node does not have
-    it.
+    """A request for the secret of an epoch that began while the sender, a full node, was offline.
+
+    The response is Failed if the receiver does not have the secret either.
     """
 
     number: int
@@ -630,10 +678,10 @@ class AskSecret(Message, frozen=True, tag="ask_secret"):
 
 
 class ShareRecovery(Message, frozen=True, tag="share_recovery"):
-    """What every node keeps in case all full nodes are lost. One-way, from a full node to nodes that lack it.
+    """A one-way message with the data that every node keeps in case all full nodes are lost.
 
-    `authority`: the certificate of the recovery authority of secret epoch `epoch`. `pointers`: signed, newest last
-    (`crypto.recovery.SnapshotPointer`).
+    A full node sends it to nodes that lack this data. `authority` is the certificate of the recovery authority of
+    secret epoch `epoch`. `pointers` are signed snapshot pointers, newest last (`crypto.recovery.SnapshotPointer`).
     """
 
     epoch: int
@@ -643,22 +691,26 @@ class ShareRecovery(Message, frozen=True, tag="share_recovery"):
 
 
 class RecoveryKept(Message, frozen=True, tag="recovery_kept"):
-    """The saved pointers to snapshots, newest last. `arrivals`: this vault has a hold, and answers AskArrivals."""
+    """The response to AskRecovery: the node's saved snapshot pointers, newest last.
+
+    `arrivals` is true if the node is a vault with a deletion hold, and so supports AskArrivals.
+    """
 
     pointers: list[bytes]
     arrivals: bool = False
 
 
 class AskRecovery(Message, frozen=True, tag="ask_recovery"):
-    """Request the known snapshots, under the recovery authority."""
+    """The recovery authority's request for a node's pointers to catalog snapshots."""
 
     reply = RecoveryKept
     senders = RECOVERY
 
 
 class Arrival(msgspec.Struct, frozen=True):
-    """The root of a catalog snapshot, and when it arrived at this vault: the vault's running time since then, and its
-    wall clock at that time.
+    """The root chunk of a catalog snapshot, and when it arrived at a vault.
+
+    `age_s` is the vault's running time since the arrival, and `wall_ms` its wall clock time at the arrival.
     """
 
     address: bytes
@@ -668,15 +720,15 @@ class Arrival(msgspec.Struct, frozen=True):
 
 
 class ArrivalsTold(Message, frozen=True, tag="arrivals_told"):
-    """The newest first, at most ARRIVALS_MAX."""
+    """The response to AskArrivals: at most ARRIVALS_MAX snapshot roots with their arrival times, newest first."""
 
     arrivals: list[Arrival]
 
 
 class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
-    """Request the roots of all catalog snapshots that this vault has, without the first `skip`.
+    """A request for the root chunks of all catalog snapshots on a vault, skipping the first `skip`.
 
-    Unlike pointers, nobody can push them out or date them back.
+    Unlike snapshot pointers, these records cannot be displaced or backdated by an attacker.
     """
 
     skip: int = 0
@@ -685,9 +737,9 @@ class AskArrivals(Message, frozen=True, tag="ask_arrivals"):
 
 
 class Introduce(Message, frozen=True, tag="introduce"):
-    """The new member list, under the recovery authority, for a node that only knows lost full nodes.
+    """The recovery authority's request that a node adopt a new member list after the loss of all full nodes.
 
-    `epoch` and `authority` as in ShareRecovery.
+    `epoch` and `authority` are as in ShareRecovery.
     """
 
     members: MembersKnown

@@ -1,4 +1,4 @@
-"""What is told about space."""
+"""Messages about disk space: free space, reservations, reclaiming space, and the number of copies per folder."""
 
 from __future__ import annotations
 
@@ -6,36 +6,39 @@ import msgspec
 
 from dfs_core.encoding.message import CLIENTS, FULL, NODES, ClientRequest, Done, Message
 
-KNOWS_SPACE = 9  # the first version of the protocol with the messages between nodes
+KNOWS_SPACE = 9  # the first protocol version in which nodes exchange these messages
 
 
 class HeldHere(msgspec.Struct, frozen=True):
-    """What a vault still has although it was ordered to delete it. It takes space, but is not in its `chunks`."""
+    """The chunks in a vault's deletion hold. They use space, but are not included in the node's `chunks`."""
 
-    hold_s: float = -1.0  # for how long each chunk is held; -1: this node deletes at once
+    hold_s: float = -1.0  # how long each chunk is held; -1 if this node deletes immediately
     chunks: int = 0
     bytes: int = 0
 
 
 class Room(msgspec.Struct, frozen=True):
-    """The space of all nodes together. Each disk is counted once, and what other programs have filled is not."""
+    """The free space and capacity of the whole cluster.
 
-    free_bytes: int = -1  # of files that can still be stored, each with all copies; -1: unknown
-    offered_bytes: int = 0  # what the nodes hold and can still take, for all copies
-    full: list[str] = []  # the nodes that are full then, in hex, if others are not
-    left_bytes: int = 0  # that these others have left, and that cannot be used
+    A shared disk is counted once, and space that other programs use is not counted.
+    """
+
+    free_bytes: int = -1  # bytes of files that can still be stored with all their copies; -1 if unknown
+    offered_bytes: int = 0  # used plus free space of all nodes, for all copies
+    full: list[str] = []  # hex ids of the nodes that will fill up first; empty if all fill up together
+    left_bytes: int = 0  # space that the other nodes will then have left, but that cannot be used
 
 
 class RoomPromised(Message, frozen=True, tag="room_promised"):
-    """There is room for so many bytes of a file."""
+    """The response to PromiseRoom: space is reserved for `size` bytes of a file."""
 
     size: int
 
 
 class PromiseRoom(Message, frozen=True, tag="promise_room"):
-    """Ask the leader for room for `size` bytes of a file, or for fewer, but at least `least`.
+    """A request that the leader reserve space for `size` bytes of a file, or for fewer, but at least `least`.
 
-    `copies`: how many of each chunk the store needs; `wanted`: how many are to be made; 0: the setting.
+    `copies` is the upload's write quorum. `wanted` is its target number of copies, or 0 for the cluster's setting.
     """
 
     size: int
@@ -47,15 +50,16 @@ class PromiseRoom(Message, frozen=True, tag="promise_room"):
 
 
 class ReliedTold(Message, frozen=True, tag="relied_told"):
-    """One byte for each chunk, in order: 1 if the answering node does not object."""
+    """The response to AskRelied: one byte per chunk, in order, which is 1 if the node allows the deletion."""
 
     free: bytes
 
 
 class AskRelied(Message, frozen=True, tag="ask_relied"):
-    """Does any store of the receiver count on these chunks, 32 bytes each? They are about to be deleted.
+    """A query for whether these chunks may be deleted, or whether an upload on the receiver has pinned them.
 
-    With `copies`, as in ReleaseChunks, only surplus copies are: does each chunk need no more than so many?
+    `addresses` are 32 bytes each. If `copies` is set (as in ReleaseChunks), only surplus copies are to be deleted, and
+    the receiver checks that no chunk needs more than that number of copies.
     """
 
     addresses: bytes
@@ -65,17 +69,17 @@ class AskRelied(Message, frozen=True, tag="ask_relied"):
 
 
 class MakeRoom(Message, frozen=True, tag="make_room"):
-    """Somebody needs the room that chunks of failed stores take: delete them now."""
+    """A request to delete the chunks of failed uploads now, because their space is needed."""
 
     reply = Done
     senders = FULL
 
 
 class Freeable(msgspec.Struct, frozen=True):
-    """Something that can be deleted to make room. `bytes`: what becomes free, one copy of each chunk.
+    """One category of data that can be deleted to free space. `bytes` is the space gained, for one copy of each chunk.
 
-    `kind`: `deleted` (chunks of deleted files in their grace time), `unfinished` (S3 uploads), `copies` (surplus ones),
-    `removed` (files that can still be restored) or `versions` (old ones).
+    `kind` is `deleted` (chunks of deleted files in their grace period), `unfinished` (multipart uploads), `copies`
+    (surplus copies), `removed` (files that can still be restored) or `versions` (old versions).
     """
 
     kind: str
@@ -84,21 +88,24 @@ class Freeable(msgspec.Struct, frozen=True):
 
 
 class HeldOn(msgspec.Struct, frozen=True):
-    """What a vault was ordered to delete and holds. Only its own machine can free it."""
+    """The bytes in the deletion hold of vault `node`. They can only be freed from the vault's own machine."""
 
     node: str
     bytes: int
 
 
 class FreeableFound(Message, frozen=True, tag="freeable_found"):
-    """What could be freed when the request came."""
+    """The data that could be deleted to free space, as of the time of the request."""
 
     kinds: list[Freeable]
     held: list[HeldOn]
 
 
 class FreeSpace(Message, frozen=True, tag="free_space"):
-    """Delete these kinds of `Freeable` now. Without any, only look. Full nodes ask the leader."""
+    """A request to delete these kinds of `Freeable` data now. With no kinds, it only reports what could be freed.
+
+    Full nodes forward it to the leader.
+    """
 
     kinds: list[str] = msgspec.field(default_factory=list)
     reply = FreeableFound
@@ -106,18 +113,24 @@ class FreeSpace(Message, frozen=True, tag="free_space"):
 
 
 class FolderCopies(msgspec.Struct, frozen=True):
-    """How many copies the files of a folder need. Files in folders below it that have another number do not count."""
+    """A folder's target number of copies, and the files that it applies to.
 
-    path: str  # of the folder, or of a single file; empty: all files that are in no folder with a number
+    Files in subfolders that have a different number are not counted.
+    """
+
+    path: str  # a folder or a single file; empty for all files outside folders with their own number
     copies: int
-    chosen: bool  # it has a number of its own; otherwise that of the folder above it counts, or the setting `copies`
+    chosen: bool  # it has its own number; otherwise it inherits from its parent folder or the setting `copies`
     files: int
-    bytes: int  # of the newest versions
-    disk_bytes: int  # which these take with all copies
+    bytes: int  # size of the current versions
+    disk_bytes: int  # disk space that they use with all copies
 
 
 class CopiesListed(Message, frozen=True, tag="copies_listed"):
-    """`counting`: a number was changed, and it is still being found out which chunks need fewer copies or more."""
+    """The number of copies of each requested folder.
+
+    `counting` is true while the cluster is still working out which chunks need more or fewer copies after a change.
+    """
 
     folders: list[FolderCopies]
     counting: bool = False
@@ -125,9 +138,10 @@ class CopiesListed(Message, frozen=True, tag="copies_listed"):
 
 
 class ListCopies(ClientRequest, frozen=True, tag="list_copies"):
-    """How many copies the files of a folder need. Without one: of all folders with a number, and of all other files.
+    """A request for the number of copies of the folder `path`.
 
-    Without `sizes`, no file is counted, which is quicker.
+    If `path` is empty, the response lists every folder with its own number, and all other files as one entry. If
+    `sizes` is false, files are not counted, which is faster.
     """
 
     path: str = ""
@@ -137,7 +151,7 @@ class ListCopies(ClientRequest, frozen=True, tag="list_copies"):
 
 
 class ChooseCopies(ClientRequest, frozen=True, tag="choose_copies"):
-    """Give a folder, or a single file, a number of copies; 0: as the folder above it."""
+    """A request to set the number of copies of a folder or a single file. 0 makes it inherit from its parent folder."""
 
     path: str
     copies: int

@@ -1,1 +1,1 @@
-"""What is true without a network or a disk: pure values and state machines."""
+"""Pure values, rules and state machines. Nothing in this package uses the network or a disk."""

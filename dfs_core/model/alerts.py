@@ -1,9 +1,10 @@
-"""Decides when somebody is told that the cluster has a problem, and that it ended.
+"""Decide when to send an alert about a cluster problem, and when to report that the problem is resolved.
 
-A problem is told once it has lasted for its patience, so a short interruption sends nothing. It is told again only if
-it became worse, or came back after its end was told, too. Problems that appear together share one message.
+A problem is reported once it has lasted for its delay, so a short interruption sends nothing. It is reported again only
+if it gets worse, or if it returns after it was reported as resolved. Problems that appear together share one
+notification.
 
-Times are monotonic seconds and passed in.
+The caller passes in all times, as monotonic seconds.
 """
 
 from __future__ import annotations
@@ -11,15 +12,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-CALM_S = 60.0  # how long a problem must be gone before its end is told
-_NEARLY = 0.7  # of these times: what has lasted so long is told together with others
+CALM_S = 60.0  # how long a problem must be gone before it is reported as resolved
+_ALMOST_DUE = 0.7  # a change that has waited this fraction of its delay joins a notification that is due
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """`level`: how bad it is, from 1 on. `patience_s`: how long it may last untold. `over`: what its end is called.
+    """A current problem of the cluster that may cause an alert.
 
-    `part_of`: another problem whose text mentions this one, so that nobody is told of it twice.
+    `delay_s` is how long it must last before it is reported. `resolved_text` is sent when it ends. `level` is its
+    severity, from 1 upwards. `part_of` names another problem whose text already mentions this one, so that it is not
+    reported twice.
     """
 
     text: str
@@ -31,7 +34,7 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """What people know of a problem."""
+    """A problem that receivers were alerted about: its reported severity, and the text to send when it ends."""
 
     level: int
     over: str
@@ -39,34 +42,36 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """A message to people. `told`: what they know after it, by problem."""
+    """An alert to send. `reported` contains the problems that receivers know about after it, by name."""
 
     lines: tuple[str, ...]
-    is_good: bool  # it tells only of ends
+    is_good: bool  # it only reports that problems are resolved
     told: Mapping[str, Told]
 
 
 class AlertJudge:
-    """Watches the problems, each under a name that stays the same."""
+    """Track how long each problem has lasted, and decide when an alert is due. Problems have stable names."""
 
     def __init__(self) -> None:
         self._since: dict[tuple[str, int], float] = {}  # when a problem reached a level
         self._gone: dict[str, float] = {}
 
     def judge(self, now: float, problems: Mapping[str, Problem], told: Mapping[str, Told]) -> News | None:
-        """The message that is due, or None."""
+        """Return the notification that is due at `now`, or None if there is nothing to report yet."""
         reached = {(name, level) for name, each in problems.items() for level in range(1, each.level + 1)}
         self._since = {each: self._since.get(each, now) for each in reached}
         self._gone = {name: self._gone.get(name, now) for name in told if name not in problems}
-        old_s = {name: now - self._since[name, each.level] for name, each in problems.items()}
-        untold = {name: each for name, each in problems.items() if name not in told or told[name].level < each.level}
-        ended = [name for name, since in self._gone.items() if now - since >= _NEARLY * CALM_S]
+        age_s = {name: now - self._since[name, each.level] for name, each in problems.items()}
+        unreported = {
+            name: each for name, each in problems.items() if name not in told or told[name].level < each.level
+        }
+        ended = [name for name, since in self._gone.items() if now - since >= _ALMOST_DUE * CALM_S]
         if all(now - self._gone[name] < CALM_S for name in ended):
             ended = []
-        if not ended and all(old_s[name] < each.patience_s for name, each in untold.items()):
+        if not ended and all(age_s[name] < each.patience_s for name, each in unreported.items()):
             return None
-        new = {name: each for name, each in untold.items() if old_s[name] >= _NEARLY * each.patience_s}
-        mentioned = {name: each for name, each in untold.items() if each.part_of in new}
+        new = {name: each for name, each in unreported.items() if age_s[name] >= _ALMOST_DUE * each.patience_s}
+        mentioned = {name: each for name, each in unreported.items() if each.part_of in new}
         worst_first = sorted(
             (each for name, each in new.items() if name not in mentioned), key=lambda each: -each.level
         )

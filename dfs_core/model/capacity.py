@@ -1,10 +1,11 @@
-"""How much fits on the disks of a cluster.
+"""Estimate how much data fits on the disks of a cluster.
 
-Nodes differ in size, may share a disk, and other programs use the same disks. A chunk goes to the first nodes in its
-order (`placement.ranked`) that have room. So the orders of some thousand chunks tell how fast each node fills, which
-one is full first, which others take its chunks then, and how much is stored when too few are left for another chunk.
+Nodes differ in size and may share a disk, and other programs use the same disks. A chunk goes to the first nodes in its
+placement order (`placement.ranked`) that have free space. The placement orders of a few thousand sample chunks
+therefore show how fast each node fills, which node is full first, which nodes take its chunks then, and how much is
+stored when too few nodes are left for another chunk.
 
-Nodes that come and go are not counted: their copies are additional ones.
+Intermittent nodes are not counted, because they only hold additional copies.
 """
 
 from __future__ import annotations
@@ -17,15 +18,15 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.placement import ranked
 
-_ORDERS_MAX, _ORDERS_OF_ALL = 2048, 16_384  # for each layout; with many nodes, fewer orders are as exact
-_EXACT_BITS = 10  # of a number of bytes: small changes of a disk do not cause a new computation
-_FULL_PART = 0.005  # of its first space: a node that has less is full
+_ORDERS_MAX, _ORDERS_OF_ALL = 2048, 16_384  # sample size per layout; many nodes need fewer samples
+_SIGNIFICANT_BITS = 10  # significant bits of a size, so that small changes in free space still hit the cache
+_FULL_FRACTION = 0.005  # a node counts as full with less than this fraction of its initial free space
 
 
 class Space(NamedTuple):
-    """What a node has room for: `own_bytes` below its capacity, and `disk_bytes` on its disk.
+    """The free space of a node: `own_bytes` until it reaches its capacity, and `disk_bytes` on its disk.
 
-    Nodes with the same `disk` share `disk_bytes`. Empty: no other node uses it.
+    Nodes with the same `disk` share `disk_bytes`. `disk` is empty if no other node uses that disk.
     """
 
     own_bytes: int
@@ -34,8 +35,10 @@ class Space(NamedTuple):
 
 
 class Fit(NamedTuple):
-    """`stored_bytes` of chunks fit, each counted once. Then the nodes `full` have no room, and the others have
-    `left_bytes` that nothing can use.
+    """An estimate of how much more a cluster can store.
+
+    `stored_bytes` of chunks fit, each chunk counted once. At that point the nodes in `full` have no free space, and the
+    other nodes have `left_bytes` that cannot be used.
     """
 
     stored_bytes: int
@@ -44,12 +47,12 @@ class Fit(NamedTuple):
 
 
 def capacities(layout: Layout) -> dict[NodeId, Space]:
-    """The spaces of nodes that are empty and do not share disks."""
+    """Return the free space of each node, assuming that all nodes are empty and share no disks."""
     return {each.node: Space(each.capacity) for each in layout.members}
 
 
 def emptied(spaces: Mapping[NodeId, Space], stored_bytes: Mapping[NodeId, int]) -> dict[NodeId, Space]:
-    """The spaces if these chunks of the nodes were gone."""
+    """Return the free space that each node would have if the chunks in `stored_bytes` were deleted."""
     on_disks: dict[str, int] = {}
     for node, space in spaces.items():
         on_disks[space.disk] = on_disks.get(space.disk, 0) + stored_bytes.get(node, 0)
@@ -64,7 +67,7 @@ def emptied(spaces: Mapping[NodeId, Space], stored_bytes: Mapping[NodeId, int]) 
 
 
 def offered_bytes(spaces: Iterable[Space]) -> int:
-    """What these nodes have room for together, each disk counted once."""
+    """Return the total free space of these nodes, counting a shared disk only once."""
     disks: dict[str, list[Space]] = {}
     for number, space in enumerate(spaces):
         disks.setdefault(space.disk or str(number), []).append(space)
@@ -72,10 +75,10 @@ def offered_bytes(spaces: Iterable[Space]) -> int:
 
 
 def fit(layout: Layout, spaces: Mapping[NodeId, Space], copies: int = 0, wanted: int = 0) -> Fit:
-    """How much more can be stored. Nodes that are not in `spaces` take nothing.
+    """Estimate how much more the cluster can store. Nodes that are not in `spaces` take no chunks.
 
-    Each chunk gets `wanted` copies while there is room, or as the setting wants it if this is 0; and at least `copies`,
-    or all wanted ones if this is 0.
+    Each chunk gets `wanted` copies while there is free space (0 means the cluster's setting). The cluster is full when
+    a chunk can no longer get `copies` copies (0 means all `wanted` copies).
     """
     layout = layout.without_guests
     storing = sorted(each.node for each in layout.storing() if each.node in spaces)
@@ -87,7 +90,7 @@ def fit(layout: Layout, spaces: Mapping[NodeId, Space], copies: int = 0, wanted:
 
 
 def _rounded(size_bytes: int) -> int:
-    digits = max(0, size_bytes.bit_length() - _EXACT_BITS)
+    digits = max(0, size_bytes.bit_length() - _SIGNIFICANT_BITS)
     return max(0, size_bytes) >> digits << digits
 
 
@@ -95,39 +98,39 @@ def _rounded(size_bytes: int) -> int:
 def _fit(layout: Layout, spaces: tuple[tuple[NodeId, Space], ...], copies: int, number: int) -> Fit:
     wanted = min(layout.wanted_copies(number), len(layout.storing()))
     needed = min(copies, wanted) or wanted
-    # Two kinds of room: that of each node, by its place in `spaces`, and that of each disk, by its name.
+    # Free space is limited twice: for each node (by its index in `spaces`), and for each disk (by its name).
     nodes = range(len(spaces))
-    disks = [space.disk or str(place) for place, (_, space) in enumerate(spaces)]
-    room: dict[int | str, float] = {place: float(space.own_bytes) for place, (_, space) in enumerate(spaces)}
+    disks = [space.disk or str(index) for index, (_, space) in enumerate(spaces)]
+    free: dict[int | str, float] = {index: float(space.own_bytes) for index, (_, space) in enumerate(spaces)}
     for disk, (_, space) in zip(disks, spaces, strict=True):
-        room[disk] = min(room.get(disk, float(space.disk_bytes)), float(space.disk_bytes))
-    least = {each: max(1.0, left * _FULL_PART) for each, left in room.items()}
-    places = {node: place for place, (node, _) in enumerate(spaces)}
-    orders = [[places[node] for node in order if node in places] for order in _orders(layout, number)]
+        free[disk] = min(free.get(disk, float(space.disk_bytes)), float(space.disk_bytes))
+    least = {each: max(1.0, left * _FULL_FRACTION) for each, left in free.items()}
+    indexes = {node: index for index, (node, _) in enumerate(spaces)}
+    orders = [[indexes[node] for node in order if node in indexes] for order in _orders(layout, number)]
     stored = 0.0
     while True:
-        is_open = [room[place] >= least[place] and room[disks[place]] >= least[disks[place]] for place in nodes]
+        is_open = [free[index] >= least[index] and free[disks[index]] >= least[disks[index]] for index in nodes]
         if not needed or sum(is_open) < needed:
             break
-        orders = [[place for place in order if is_open[place]] for order in orders]
+        orders = [[index for index in order if is_open[index]] for order in orders]
         shares: dict[int | str, float] = {}
         for order in orders:
-            for place in order[:wanted]:
-                for each in (place, disks[place]):
+            for index in order[:wanted]:
+                for each in (index, disks[index]):
                     shares[each] = shares.get(each, 0.0) + 1 / len(orders)
-        step = min(room[each] / share for each, share in shares.items())
+        step = min(free[each] / share for each, share in shares.items())
         stored += step
         for each, share in shares.items():
-            room[each] -= step * share
-    full = frozenset(spaces[place][0] for place in nodes if not is_open[place])
+            free[each] -= step * share
+    full = frozenset(spaces[index][0] for index in nodes if not is_open[index])
     left = offered_bytes(
-        Space(int(room[place]), disks[place], int(room[disks[place]])) for place in nodes if is_open[place]
+        Space(int(free[index]), disks[index], int(free[disks[index]])) for index in nodes if is_open[index]
     )
     return Fit(round(stored), full, left)
 
 
 @lru_cache(maxsize=8)
 def _orders(layout: Layout, copies: int) -> tuple[tuple[NodeId, ...], ...]:
-    """The orders of nodes for some chunks, the same ones each time."""
+    """Return the placement orders of a fixed sample of chunk addresses."""
     count = min(_ORDERS_MAX, _ORDERS_OF_ALL // max(1, len(layout.storing())))
     return tuple(ranked(Address.of(number.to_bytes(8, "big")).digest, layout, copies) for number in range(count))

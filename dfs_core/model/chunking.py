@@ -1,11 +1,12 @@
-"""Splits a file into chunks of a fixed size and pads the last one, so that its stored length reveals little.
+"""Split a file into fixed-size chunks, and pad the last chunk so that its stored length reveals little.
 
 The last chunk is padded with zeros before encryption, by the Padmé rule (Nikitin et al., "Reducing Metadata Leakage
-from Encrypted Files", PETS 2019). This leaves 257 possible sizes up to 4 MiB and costs less than 1/16 (1/32 from 64 KiB
-on). Short tails are padded to TAIL_BYTES_MIN. The true length is stored, encrypted, in the manifest.
+from Encrypted Files", PETS 2019). This leaves 257 possible sizes up to 4 MiB and costs less than 1/16 of the size (1/32
+from 64 KiB on). Very short last chunks are padded to TAIL_BYTES_MIN. The true length is stored, encrypted, in the
+manifest.
 
-Chunk sizes are powers of two. Padmé does not change these, so a full chunk needs no padding and no padded tail is
-longer than a full chunk.
+Chunk sizes are powers of two, which Padmé leaves unchanged. A full chunk therefore needs no padding, and a padded last
+chunk is never longer than a full chunk.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dfs_core.limits import CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, FILE_BYTES_MAX, TA
 
 
 class ChunkSpan(NamedTuple):
-    """The bytes `start` … `end` (exclusive, counted from the chunk's first byte) of the file's chunk number `chunk`."""
+    """A byte range within chunk number `chunk` of a file. Offsets count from the chunk's start; `end` is exclusive."""
 
     chunk: int
     start: int
@@ -26,17 +27,17 @@ class ChunkSpan(NamedTuple):
 
 
 def check_chunk_bytes(chunk_bytes: int) -> None:
-    """InvalidInput unless this is a valid chunk size: a power of two from CHUNK_BYTES_MIN to CHUNK_BYTES_MAX."""
+    """Raise InvalidInput unless `chunk_bytes` is a power of two from CHUNK_BYTES_MIN to CHUNK_BYTES_MAX."""
     if not CHUNK_BYTES_MIN <= chunk_bytes <= CHUNK_BYTES_MAX or chunk_bytes & (chunk_bytes - 1):
         raise InvalidInput(
-            f"a chunk size is a power of two from {CHUNK_BYTES_MIN} to {CHUNK_BYTES_MAX} bytes, not {chunk_bytes}"
+            f"a chunk size must be a power of two from {CHUNK_BYTES_MIN} to {CHUNK_BYTES_MAX} bytes, not {chunk_bytes}"
         )
 
 
 def padded_size(length: int) -> int:
-    """The padded length of a chunk of `length` bytes (1 … CHUNK_BYTES_MAX)."""
+    """Return the padded length of a chunk of `length` bytes (1 to CHUNK_BYTES_MAX)."""
     if not 0 < length <= CHUNK_BYTES_MAX:
-        raise ValueError(f"a chunk has 1 to {CHUNK_BYTES_MAX} bytes, not {length}")
+        raise ValueError(f"a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {length}")
     if length <= TAIL_BYTES_MIN:
         return TAIL_BYTES_MIN
     exponent = length.bit_length() - 1
@@ -45,10 +46,10 @@ def padded_size(length: int) -> int:
 
 
 def pad(buffer: bytes | bytearray | memoryview, length: int) -> memoryview:
-    """A view of the first `length` bytes of `buffer` followed by zeros up to `padded_size(length)`.
+    """Return a view of the first `length` bytes of `buffer`, followed by zeros up to `padded_size(length)`.
 
-    If `buffer` is writable and long enough, the zeros are written into it, which overwrites what a reused buffer held
-    after `length`. Otherwise the bytes are copied.
+    If `buffer` is writable and long enough, the zeros are written into it, overwriting whatever it held after `length`.
+    Otherwise the bytes are copied.
     """
     size = padded_size(length)
     view = memoryview(buffer).cast("B")
@@ -65,21 +66,22 @@ def pad(buffer: bytes | bytearray | memoryview, length: int) -> memoryview:
 
 
 def chunk_count(size: int, chunk_bytes: int) -> int:
-    """The number of chunks of a file of `size` bytes; 0 for an empty file."""
+    """Return the number of chunks of a file of `size` bytes. An empty file has no chunks."""
     return -(-size // chunk_bytes)
 
 
 def chunk_length(index: int, size: int, chunk_bytes: int) -> int:
-    """The length of chunk `index` of a file of `size` bytes, without padding."""
+    """Return the unpadded length of chunk `index` of a file of `size` bytes."""
     if not 0 <= index < chunk_count(size, chunk_bytes):
-        raise ValueError(f"no chunk {index} in {size} bytes cut by {chunk_bytes}")
+        raise ValueError(f"no chunk {index} in a file of {size} bytes with chunks of {chunk_bytes} bytes")
     return min(chunk_bytes, size - index * chunk_bytes)
 
 
 def check_range(start: int, end: int | None, size: int) -> tuple[int, int]:
-    """The byte range `start` … `end` (exclusive; None: end of file), limited to a file of `size` bytes.
+    """Clamp a byte range to a file of `size` bytes, and return its start and exclusive end.
 
-    InvalidInput: it starts after the end of the file, or ends before it starts.
+    `end` is exclusive, or None for the end of the file. Raises InvalidInput if the range starts outside the file, or
+    ends before it starts.
     """
     stop = size if end is None else min(end, size)
     if start < 0 or start > size or stop < start:
@@ -89,12 +91,13 @@ def check_range(start: int, end: int | None, size: int) -> tuple[int, int]:
 
 
 def chunk_spans(size: int, chunk_bytes: int, start: int = 0, end: int | None = None) -> Iterator[ChunkSpan]:
-    """The parts of chunks that contain the bytes `start` … `end` of a file of `size` bytes, in order.
+    """Yield the chunk ranges that cover bytes `start` to `end` of a file of `size` bytes, in order.
 
-    A generator, since a large file has millions of chunks. Errors as for `check_range`, raised by the first `next`.
+    This is a generator because a large file has millions of chunks. The first `next` raises InvalidInput if the file is
+    too large or `check_range` rejects the range.
     """
     if size > FILE_BYTES_MAX:
-        raise InvalidInput(f"a file has at most {FILE_BYTES_MAX} bytes")
+        raise InvalidInput(f"a file can have at most {FILE_BYTES_MAX} bytes")
     start, stop = check_range(start, end, size)
     while start < stop:
         index, offset = divmod(start, chunk_bytes)
@@ -108,9 +111,13 @@ _ZEROS = bytes(HOLE_BYTES)
 
 
 def split_zero_blocks(data: memoryview, offset: int) -> Iterator[tuple[memoryview, bool]]:
-    """`data`, whose place in its file is `offset`, cut where whole blocks of zeros begin and end (True)."""
+    """Split `data` into runs of all-zero blocks and other bytes, so that the caller can write a sparse file.
+
+    Yields each piece with True if it consists of zero blocks. `offset` is the position of `data` in its file, to which
+    blocks are aligned.
+    """
     first = -offset % HOLE_BYTES
-    heads = bytes(data[first::HOLE_BYTES])  # only a block that begins with a zero is looked at
+    heads = bytes(data[first::HOLE_BYTES])  # only blocks that begin with a zero byte need a full comparison
     done = 0
     block = heads.find(0)
     while block >= 0:

@@ -1,4 +1,4 @@
-"""How a bucket with object lock locks new versions that nobody asks another lock for: `DefaultRetention` of S3."""
+"""S3's `DefaultRetention`: the object lock that a bucket gives to new versions whose upload requests no lock."""
 
 from __future__ import annotations
 
@@ -8,18 +8,21 @@ from xml.parsers import expat
 
 from dfs_core.model.s3_versioning import DOCUMENT
 
-OBJECT_LOCK = "object-lock"  # the name of the document
+OBJECT_LOCK = "object-lock"  # name of the bucket's object lock configuration document
 
 
 class DefaultLock(NamedTuple):
-    """`mode`: governance or compliance."""
+    """A bucket's default retention. `mode` is "governance" or "compliance"."""
 
     mode: str
     days: int
 
 
 def default_lock(attributes: Mapping[str, str]) -> DefaultLock | None:
-    """What the entry of a bucket says. None: new versions are not locked. The S3 endpoint has checked the document."""
+    """Parse the default retention from the attributes of a bucket's entry.
+
+    Returns None if the bucket does not lock new versions. The S3 gateway has already validated the XML document.
+    """
     document = attributes.get(f"{DOCUMENT}{OBJECT_LOCK}", "")
     if "DefaultRetention" not in document:
         return None

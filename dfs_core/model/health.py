@@ -1,22 +1,22 @@
-"""Audits the copies of chunks, bucket by bucket, and derives the health of the cluster.
+"""Audit the copies of chunks, one partition at a time, and derive the health of the cluster.
 
-1. `expected_copies` computes from references and layout which chunks each node should hold. A node whose bucket sum
-   (`BucketSum`) equals the expected one holds exactly these.
-2. `audit_bucket` compares the expected chunks with the lists of the nodes whose sums differ.
-3. `judge_cluster` turns the totals into one of these states, on the leader:
+1. `expected_copies` computes from the references and the layout which chunks each node should hold. A node whose
+   partition sum (`PartitionSum`) equals the expected sum holds exactly these chunks.
+2. `audit_partition` compares the expected chunks with the chunk lists of the nodes whose sums differ.
+3. `cluster_health`, which runs on the leader, turns the totals into one of these states:
 
-    LOST       a referenced chunk has no copy, and no absent node could have one
+    LOST       a referenced chunk has no copy, and no offline node could have one
     AT RISK    a chunk has at most one reachable copy, or the log has no majority
-    DEGRADED   a chunk has fewer copies than wanted, a node that stores chunks is away, a full node or the witness does
-               not follow the log, or the count is incomplete
+    DEGRADED   a chunk is under-replicated, a node that stores chunks is offline, a full node or the witness lags
+               behind the log, or the audit is incomplete
     HEALTHY    none of these; misplaced copies do not matter
 
-A copy *counts* if its node is reachable, reports its inventory, and is joined or draining. Copies on absent nodes do
-not count, but are not reported missing either: whether to replace them is decided when the node is declared out.
+A copy *counts* if its node is reachable, reports its inventory, and is joined or draining. Copies on offline nodes do
+not count, but are not reported missing either: whether to replace them is decided when the node is marked out.
 
-The number of wanted copies is that of the chunk's folder, or else the setting `copies`, however few nodes there are:
-two nodes cannot keep three copies, and a single node loses everything with its disk. Users who want fewer copies change
-the number. Folders that want a single copy are healthy with it, and are named.
+The target number of copies is set by the chunk's folder, or else by the setting `copies`. It applies however few nodes
+there are: two nodes cannot keep three copies, and a single node loses everything with its disk. Users who want fewer
+copies must lower the number. A folder that is set to a single copy is healthy with it, but the report names it.
 """
 
 from __future__ import annotations
@@ -48,15 +48,15 @@ _MODULUS = 2**128
 
 @dataclass(frozen=True, slots=True)
 class ExpectedCopies:
-    """The copies that should exist in one bucket, by catalog and layout."""
+    """The copies that should exist in one partition, according to the catalog and the layout."""
 
     chunks: Sequence[tuple[bytes, int]] = ()  # address and size, in order
     placed: Sequence[tuple[NodeId, ...]] = ()  # the holders of each chunk
     sums: Mapping[NodeId, BucketSum] = field(default_factory=dict)
-    copies: Mapping[bytes, int] = field(default_factory=dict)  # that a chunk needs, if not as many as the setting says
+    copies: Mapping[bytes, int] = field(default_factory=dict)  # target copies of chunks that override the setting
 
     def sum_of(self, node: NodeId) -> BucketSum:
-        """The node's expected bucket sum."""
+        """Return the partition sum that `node` should report."""
         return self.sums.get(node, EMPTY)
 
 
@@ -65,7 +65,7 @@ NOTHING_WANTED = ExpectedCopies()
 
 @dataclass(slots=True)
 class MissingCopies:
-    """Copies of a bucket's chunks that one node lacks."""
+    """The number and size of the copies that one node lacks in a partition."""
 
     copies: int = 0
     chunk_bytes: int = 0
@@ -73,60 +73,59 @@ class MissingCopies:
 
 @dataclass(slots=True)
 class ChunkCounts:
-    """What an audit counts, in one bucket or in all."""
+    """The counters of an audit, for one partition or for all of them."""
 
     chunks: int = 0
     chunk_bytes: int = 0
-    found: dict[int, int] = field(default_factory=dict)  # number of copies that count → chunks
-    few: dict[tuple[int, int], int] = field(
-        default_factory=dict
-    )  # copies that count, and more that are wanted → chunks
-    under: int = 0  # with fewer copies than wanted
+    found: dict[int, int] = field(default_factory=dict)  # number of counted copies → number of chunks
+    # (counted copies, target copies) → number of chunks, for under-replicated chunks only
+    few: dict[tuple[int, int], int] = field(default_factory=dict)
+    under: int = 0  # under-replicated chunks
     under_bytes: int = 0
-    absent: int = 0  # no copy counts, but a node that does not count may have one
-    lost: int = 0  # none counts, and every node does
+    absent: int = 0  # chunks without a counted copy, which a node that was not counted may still have
+    lost: int = 0  # chunks without a copy although all nodes were counted
     surplus: int = 0
-    off_vaults: int = 0  # chunks of which no copy on a vault counts, where there are vaults
-    unknown_chunks: int = 0  # held, and nothing refers to them
+    off_vaults: int = 0  # chunks without a counted copy on any vault; 0 if there are no vaults
+    unknown_chunks: int = 0  # orphans: chunks that a node holds but nothing references
     unknown_bytes: int = 0
 
 
 @dataclass(slots=True)
 class Finding(ChunkCounts):
-    """The result of auditing one bucket."""
+    """The result of auditing one partition."""
 
-    short: dict[bytes, int] = field(default_factory=dict)  # chunks with too few copies → how many they have
+    short: dict[bytes, int] = field(default_factory=dict)  # address of an under-replicated chunk → its copies
     lacks: dict[NodeId, MissingCopies] = field(default_factory=dict)
-    unknown: dict[bytes, int] = field(default_factory=dict)  # chunks to which nothing refers → their bytes
+    unknown: dict[bytes, int] = field(default_factory=dict)  # address of an orphan → its size
     unknown_on: dict[NodeId, int] = field(default_factory=dict)
 
     @property
     def is_trivial(self) -> bool:
-        """The bucket is empty."""
+        """Whether the partition has neither referenced chunks nor orphans."""
         return not self.chunks and not self.unknown
 
 
 @dataclass(slots=True)
 class RepairAdvice:
-    """Which chunks each node should fetch, and which it may delete."""
+    """The repair work that an audit found: which chunks each node should fetch, and which it may delete."""
 
-    owed: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)  # address and copies that count
-    released: dict[NodeId, list[tuple[bytes, int]]] = field(
-        default_factory=dict
-    )  # copies that it needs; 0: the setting
+    owed: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)  # address, `_repair_priority`
+    # Address, and the chunk's target number of copies (0 for the setting).
+    released: dict[NodeId, list[tuple[bytes, int]]] = field(default_factory=dict)
 
     @property
     def concerned(self) -> frozenset[NodeId]:
-        """The nodes that have something to do."""
+        """The nodes that have chunks to fetch or delete."""
         return frozenset({*self.owed, *self.released})
 
 
 def expected_copies(
     chunks: Sequence[tuple[bytes, int]], layout: Layout, copies: Mapping[bytes, int] | None = None
 ) -> ExpectedCopies:
-    """The holders and sums for the chunks of one bucket. Takes about 10 µs for each chunk: call it in a thread.
+    """Compute the holders of each chunk of one partition, and the partition sum that each node should report.
 
-    `copies`: how many those chunks need for which the setting does not count.
+    `copies` is the target number of copies of those chunks that override the setting. Takes about 10 µs per chunk, so
+    call it in a thread.
     """
     copies = copies or {}
     placed = [holders(address, layout, copies.get(address, 0)) for address, _ in chunks]
@@ -150,11 +149,14 @@ def audit_bucket(
     all_count: bool,
     without_space: Collection[NodeId] = (),
 ) -> tuple[Finding, RepairAdvice]:
-    """Compare the wanted copies of a bucket with the existing ones.
+    """Compare the expected copies of a partition with the copies that nodes hold.
 
-    `held`: chunks and their sizes, for each counting node whose sum differs. `all_count`: the copies of all storing
-    nodes count, so a chunk that none of them has is lost. If all vaults that should hold a chunk are `without_space`,
-    another vault gets it. Nobody waits for the copies of a node that comes and goes and is away.
+    `counting` are the nodes whose copies count. `held` lists the chunks and their sizes for each of them whose sum
+    differs from the expected sum. `all_count` is true if the copies of all storing nodes count, so that a chunk that
+    none of them has is lost.
+
+    If all vaults that should hold a chunk are in `without_space`, another vault is advised to fetch it. Copies on an
+    intermittent node that is offline are not expected.
     """
     finding, advice = Finding(chunks=len(wanted.chunks)), RepairAdvice()
     differing = sorted(held)
@@ -185,20 +187,21 @@ def audit_bucket(
             finding.absent += not all_count
         elif len(having) < len(placed):
             lacking = [node for node in placed if node in held and node not in having]
-            _note_missing(finding, advice, (address, size), _urgency(copies, number, layout), lacking)
+            _note_missing(finding, advice, (address, size), _repair_priority(copies, number, layout), lacking)
         elif len(placed) >= layout.wanted_copies(number):
             for node in elsewhere:
                 advice.released.setdefault(node, []).append((address, number))
         finding.surplus += len(elsewhere)
-    _note_unknown(finding, wanted, held)
+    _note_orphans(finding, wanted, held)
     return finding, advice
 
 
-def _urgency(copies: int, number: int, layout: Layout) -> int:
-    """The number of copies by which a missing one is put into the queue of its node.
+def _repair_priority(copies: int, number: int, layout: Layout) -> int:
+    """Return the priority of a missing copy in its node's resync queue, expressed as a number of existing copies.
 
-    Nodes make those first of which there are fewer than the setting says (`replication/workers/resync.py`). So a chunk
-    with enough copies for its folder has at least as many, and one that needs more has fewer.
+    Nodes first repair chunks that have fewer copies than the cluster's setting (`replication/workers/resync.py`).
+    `number` is the chunk's own target, or 0 if it has none. The result is below the setting if the chunk has not
+    reached its own target, and at least the setting if it has.
     """
     usual = layout.wanted_copies()
     if not number:
@@ -217,8 +220,8 @@ def _note_missing(
         advice.owed.setdefault(node, []).append((address, copies))
 
 
-def _note_unknown(finding: Finding, wanted: ExpectedCopies, held: Mapping[NodeId, Mapping[bytes, int]]) -> None:
-    referenced = {address for address, _ in wanted.chunks} if held else set()
+def _note_orphans(finding: Finding, expected: ExpectedCopies, held: Mapping[NodeId, Mapping[bytes, int]]) -> None:
+    referenced = {address for address, _ in expected.chunks} if held else set()
     for node in sorted(held):
         for address, size in held[node].items():
             if address not in referenced:
@@ -233,7 +236,7 @@ def reachable_only_on(
     held: Mapping[NodeId, Mapping[bytes, int]],
     nodes: Collection[NodeId],
 ) -> list[Address]:
-    """The chunks that only `nodes` hold, among the nodes whose copies count."""
+    """Return the chunks that have no counted copy outside of `nodes`."""
     others = [node for node in sorted(held) if node not in nodes]
     found = []
     for (address, _), placed in zip(wanted.chunks, wanted.placed, strict=True):
@@ -250,16 +253,16 @@ _NAMES_MAX = 5
 
 @dataclass(slots=True)
 class Totals(ChunkCounts):
-    """The sum of the findings of all buckets."""
+    """The audit counters of all partitions, added up."""
 
     left: int = 0  # copies still missing
     left_bytes: int = 0
     uncounted_buckets: int = 0
-    stored: bool = False  # the catalog keeps a file; small ones have no chunks
-    single: Sequence[str] = ()  # folders that want one copy, in printable form
+    stored: bool = False  # the catalog contains a file; small files have no chunks
+    single: Sequence[str] = ()  # folders that are set to one copy, in printable form
 
     def add(self, finding: Finding) -> None:
-        """Add the finding of another bucket."""
+        """Add the audit result of one partition."""
         self.chunks += finding.chunks
         self.chunk_bytes += finding.chunk_bytes
         for copies, chunks in finding.found.items():
@@ -276,7 +279,7 @@ class Totals(ChunkCounts):
         self.unknown_bytes += finding.unknown_bytes
 
     def histogram(self) -> list[int]:
-        """The number of chunks with 0, 1, 2, … copies; empty if there are no chunks."""
+        """Return the number of chunks with 0, 1, 2, … copies, or an empty list if there are no chunks."""
         return [self.found.get(copies, 0) for copies in range(max(self.found) + 1)] if self.found else []
 
 
@@ -288,9 +291,10 @@ def judge_cluster(
     without_space: Collection[NodeId] = (),
     behind: Collection[NodeId] = (),
 ) -> tuple[str, list[str]]:
-    """The state and its reasons, for the leader.
+    """Return the health state of the cluster and the reasons for it. Runs on the leader.
 
-    `counting`: nodes whose copies count; `without_space`: nodes with full disks; `behind`: those not following the log.
+    `counting` are the nodes whose copies count, `without_space` the nodes whose disks are full, and `behind` the nodes
+    that lag behind the log.
     """
     state, reasons = HEALTHY, []
     wanted, placed = layout.copies, len(layout.storing())
@@ -298,10 +302,10 @@ def judge_cluster(
     absent = [each for each in nodes if each.node not in reachable]
     if expected := [each.node for each in absent if each.node in layout.guests]:
         steps = (START(it=it(len(expected))),) if totals.under else ()
-        reasons.append(advised(f"away, as expected of them: {_names(expected)}", *steps))
+        reasons.append(advised(f"offline, as expected: {_names(expected)}", *steps))
     out = [each.node for each in nodes if each.state == "out"]
     replaced = [each.node for each in absent if each.node in out]
-    if placed < wanted or totals.under or totals.uncounted_buckets:  # nobody could make all of their copies
+    if placed < wanted or totals.under or totals.uncounted_buckets:  # their copies are not all replaced
         replaced = []
     if away := [each for each in absent if each.node not in (*expected, *replaced)]:
         names = _names([each.node for each in away])
@@ -310,63 +314,69 @@ def judge_cluster(
         if any(each.stores_chunks for each in away):
             state = DEGRADED
     if replaced:
-        reasons.append(f"out, and made up for by others: {_names(replaced)}")
+        reasons.append(f"out, with their copies made up for by others: {_names(replaced)}")
     if behind:
         state = _worse(state, DEGRADED)
-        reasons += _behind([node for node in behind if layout.has_role(node, "full")], behind)
+        reasons += _lagging_reasons([node for node in behind if layout.has_role(node, "full")], behind)
     silent = [each.node for each in nodes if each.stores_chunks and each.node in reachable]
     silent = [node for node in silent if node not in counting and node not in out]
     if totals.uncounted_buckets:
         state = _worse(state, DEGRADED)
-        looked = BUCKET_COUNT - totals.uncounted_buckets
-        reasons.append(f"copies are being counted: {looked:,} of {BUCKET_COUNT:,} buckets are done")
+        counted = BUCKET_COUNT - totals.uncounted_buckets
+        reasons.append(f"copies are being counted: {counted:,} of {BUCKET_COUNT:,} partitions are done")
     elif silent:
         state = _worse(state, DEGRADED)
-        reasons.append(f"not told yet what they hold: {_names(silent)}")
+        reasons.append(f"have not reported their chunks yet: {_names(silent)}")
     if totals.lost:
         state = LOST
         lost = f"{_chunks(totals.lost)} no copy anywhere: lost, unless a removed disk comes back"
         reasons.append(advised(lost, FIND_DISK()))
     if totals.absent:
         state = _worse(state, AT_RISK)
-        reasons.append(f"{_chunks(totals.absent)} no copy that can be reached; a node that is away may have one")
+        reasons.append(f"{_chunks(totals.absent)} no reachable copy; an offline node may have one")
     for copies, of in sorted(few for few in totals.few if few[0]):
         state = _worse(state, AT_RISK if copies == 1 else DEGRADED)
         reasons.append(f"{_chunks(totals.few[copies, of])} {copies} of {of} copies")
     if totals.single:
         more = len(totals.single) - _NAMES_MAX
         folders = ", ".join(totals.single[:_NAMES_MAX]) + (" and others" if more > 0 else "")
-        reasons.append(f"1 copy by choice, lost with its disk: {folders}")
+        reasons.append(f"set to 1 copy, so a disk failure loses files: {folders}")
     if without_space:
-        reasons.append(advised(f"no room left for chunks on {_names(without_space)}", MAKE_ROOM()))
+        reasons.append(advised(f"no free space for chunks on {_names(without_space)}", MAKE_ROOM()))
     if placed < wanted and (totals.under or totals.stored):
         state = _worse(state, AT_RISK if placed <= 1 else DEGRADED)
-        takers = "1 node takes" if placed == 1 else f"{placed} nodes take"
-        reasons.append(advised(f"{wanted} copies are wanted and {takers} chunks", _more_copies(layout, away)))
+        storing_text = "1 node stores" if placed == 1 else f"{placed} nodes store"
+        reasons.append(
+            advised(f"the target is {wanted} copies, but {storing_text} chunks", _too_few_nodes_advice(layout, away))
+        )
     return state, reasons
 
 
-def _more_copies(layout: Layout, away: Sequence[Member]) -> str:
-    """What to do if too few nodes take chunks. To want fewer copies costs none only if no other node may have some."""
+def _too_few_nodes_advice(layout: Layout, away: Sequence[Member]) -> str:
+    """Return the advice for a cluster that has fewer storing nodes than its target number of copies.
+
+    Lowering the target is suggested only if no node is out or draining, since it could otherwise delete existing
+    copies.
+    """
     if missed := sum(each.stores_chunks for each in away):
         return REPLACE(it=it(missed))
     placed = len(layout.storing())
     return ADD_OR_FEWER(copies=placed) if 0 < placed == len(layout.keeping) else ADD()
 
 
-def _behind(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:
+def _lagging_reasons(full: Collection[NodeId], behind: Collection[NodeId]) -> Iterator[str]:
     if full:
-        yield advised(f"not catching up with what was stored: {_names(full)}", ASK_THERE())
+        yield advised(f"not catching up with the cluster's log: {_names(full)}", ASK_THERE())
     if witnesses := [node for node in behind if node not in full]:
-        fact = f"if a full node fails, nothing can be stored: the witness {_names(witnesses)} does not follow"
+        fact = f"the witness {_names(witnesses)} lags behind: if a full node fails, nothing can be stored"
         yield advised(fact, ASK_THERE())
 
 
 def as_seen(state: str, reasons: list[str], age_s: float, *, leaderless: str) -> tuple[str, list[str]]:
-    """What a node shows of the leader's last report, which is `age_s` old.
+    """Return the health state and reasons that a node displays, given the leader's last report of age `age_s`.
 
-    `leaderless`: why there is no leader, or empty. Without a leader nothing is repaired, so this reason comes first,
-    and what was advised before may not work.
+    `leaderless` explains why there is no leader, or is empty if there is one. Without a leader nothing is repaired, so
+    this reason comes first, and the advice in the report is dropped because it may no longer work.
     """
     if leaderless:
         known = [f"as last counted, {age_s:.0f} s ago: {fact_of(reason)}" for reason in reasons]
@@ -392,20 +402,20 @@ def _chunks(count: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class SealedCatalog:
-    """The newest catalog snapshot that vaults have a pointer to, and what changed since."""
+    """The newest catalog snapshot that vaults have a pointer to, and the changes since it was taken."""
 
-    taken_ms: int = 0  # by the leader's clock; 0: there is none
-    newer: int = 0  # files stored or removed since
-    files: int = 0  # stored now
+    taken_ms: int = 0  # by the leader's clock; 0 if there is no snapshot
+    newer: int = 0  # files stored or removed since the snapshot
+    files: int = 0  # files in the cluster now
     held_up: str = ""  # why chunks are not placed on vaults yet
-    past_ms: int = 0  # since when vaults have earlier states; 0: none is recorded
+    past_ms: int = 0  # time of the oldest snapshot that vaults still have; 0 if none is recorded
 
 
 def restorable(vaults: int, full_nodes: int, missing: int, sealed: SealedCatalog) -> tuple[bool, str]:
-    """Whether the vaults alone could restore the cluster, and the reason or the time of the snapshot.
+    """Return whether the vaults alone could restore the cluster, and a text with the reason or the snapshot's time.
 
-    This takes a catalog snapshot that a vault points to, and a copy of every referenced chunk on a vault. `missing`:
-    how many chunks are on no vault; -1: the count is incomplete.
+    A restore needs a catalog snapshot that a vault points to, and a copy of every referenced chunk on a vault.
+    `missing` is the number of chunks that are on no vault, or -1 if the audit is incomplete.
     """
     if not vaults:
         nodes = "the only full node is" if full_nodes == 1 else f"all {full_nodes} full nodes are"
@@ -415,14 +425,14 @@ def restorable(vaults: int, full_nodes: int, missing: int, sealed: SealedCatalog
         return False, "not known yet: copies are being counted"
     if missing:
         why = f"; {sealed.held_up}" if sealed.held_up else ""
-        return False, f"no: {_counted(missing, 'chunk')} on no vault that can be reached{why}"
+        return False, f"no: {_counted(missing, 'chunk')} not on any reachable vault{why}"
     if not sealed.taken_ms:
-        return False, "no: no vault leads to a catalog snapshot yet"
-    moment = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
-    later = f"; {_counted(sealed.newer, 'later change')} not in it yet" if sealed.newer else ""
-    past = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
-    earlier = f"; earlier states since {past:%Y-%m-%d %H:%M} UTC" if sealed.past_ms else ""
-    return True, f"yes, everything as of {moment:%Y-%m-%d %H:%M} UTC{later}{earlier}"
+        return False, "no: no vault knows of a catalog snapshot yet"
+    taken = datetime.datetime.fromtimestamp(sealed.taken_ms / 1000, datetime.UTC)
+    later = f"; {_counted(sealed.newer, 'later change')} not included yet" if sealed.newer else ""
+    oldest = datetime.datetime.fromtimestamp(sealed.past_ms / 1000, datetime.UTC)
+    earlier = f"; older snapshots back to {oldest:%Y-%m-%d %H:%M} UTC" if sealed.past_ms else ""
+    return True, f"yes, everything as of {taken:%Y-%m-%d %H:%M} UTC{later}{earlier}"
 
 
 def _are(files: int) -> str:

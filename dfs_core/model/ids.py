@@ -1,7 +1,10 @@
-"""Identifiers and keys. They are validated once, when they are created; afterwards the type is the proof.
+"""Identifiers, keys, and the partitions of the chunk address space.
 
-An id has a fixed number of bytes and prints as lower-case hex, so an id from a peer is safe in a path. A key is the
-path-like name under which a user stores a file.
+An id is validated once, when it is created, so code that receives one need not check it again. It has a fixed number of
+bytes and prints as lower-case hex, so even an id from a peer is safe to use in a path.
+
+A key is the path-like name under which a user stores a file. A partition contains the chunks whose addresses share
+their first 12 bits.
 """
 
 from __future__ import annotations
@@ -17,8 +20,8 @@ from dfs_core.limits import KEY_BYTES_MAX
 
 BUCKET_COUNT = 4096
 SHORT_HEX = 12
-FOLDER_PART = "‛folder"  # the last part of the key with a folder's permissions, which is no file
-UPLOADS = "‛uploads/"  # below it are parts of uploads: listings omit them unless they ask for it
+FOLDER_PART = "‛folder"  # last part of the key that stores a folder's permissions; such a key is not a file
+UPLOADS = "‛uploads/"  # prefix of the parts of multipart uploads, which listings omit by default
 
 
 class _Id(msgspec.Struct, frozen=True, order=True):
@@ -27,17 +30,17 @@ class _Id(msgspec.Struct, frozen=True, order=True):
 
     def __post_init__(self) -> None:
         if type(self.digest) is not bytes or len(self.digest) != self.size:
-            raise InvalidInput(f"a {type(self).__name__} is {self.size} bytes, got {len(self.digest)}")
+            raise InvalidInput(f"a {type(self).__name__} must be {self.size} bytes, got {len(self.digest)}")
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Parse the hex form, in either case. InvalidInput: anything else."""
+        """Parse an id from upper- or lower-case hex. Raises InvalidInput if `text` is anything else."""
         try:
             digest = bytes.fromhex(text)
         except ValueError:
             digest = b""
         if len(digest) != cls.size or len(text) != 2 * cls.size:  # fromhex ignores spaces and line ends
-            raise InvalidInput(f"not a {cls.__name__}: {text!r} (want {2 * cls.size} hex digits)")
+            raise InvalidInput(f"not a {cls.__name__}: {text!r} (expected {2 * cls.size} hex digits)")
         return cls(digest)
 
     def __str__(self) -> str:
@@ -45,7 +48,7 @@ class _Id(msgspec.Struct, frozen=True, order=True):
 
     @property
     def short(self) -> str:
-        """The first SHORT_HEX digits, for display."""
+        """The first SHORT_HEX hex digits of the id, for display."""
         return self.digest.hex()[:SHORT_HEX]
 
     def __repr__(self) -> str:
@@ -53,7 +56,7 @@ class _Id(msgspec.Struct, frozen=True, order=True):
 
 
 class Address(_Id, frozen=True):
-    """The name of a sealed chunk: the BLAKE3 digest of its bytes."""
+    """The address of a chunk: the BLAKE3 digest of its encrypted bytes."""
 
     @classmethod
     def of(cls, sealed: bytes | bytearray | memoryview) -> Address:
@@ -61,66 +64,66 @@ class Address(_Id, frozen=True):
 
     @property
     def bucket(self) -> int:
-        """The first 12 bits: a folder on disk and an inventory digest, 0 … 4095."""
+        """The partition of this address: its first 12 bits (0 to 4095). Each has a directory and an inventory sum."""
         return int.from_bytes(self.digest[:2], "big") >> 4
 
 
 def split_addresses(packed: bytes) -> list[bytes]:
-    """The addresses in a message or a manifest page, in which they follow each other."""
+    """Split concatenated chunk addresses, as found in a message or a manifest page, into a list."""
     return [packed[at : at + Address.size] for at in range(0, len(packed), Address.size)]
 
 
 class NodeId(_Id, frozen=True):
-    """The BLAKE3 digest of a node's public key (DER SubjectPublicKeyInfo)."""
+    """The id of a node: the BLAKE3 digest of its public key (DER SubjectPublicKeyInfo)."""
 
 
 class ClusterId(_Id, frozen=True):
-    """A random id, drawn when the cluster is created."""
+    """The id of a cluster, chosen at random when the cluster is created."""
 
     size: ClassVar[int] = 16
 
 
 class VersionId(_Id, frozen=True):
-    """A random id of one store: of its upload, its commit command and its encrypted manifest."""
+    """The random id of a file version. It also identifies the upload, its commit command and its manifest."""
 
     size: ClassVar[int] = 16
 
 
 def check_key(text: str) -> str:
-    """Return `text` if it can name a file, else raise InvalidInput.
+    """Return `text` if it is a valid key, otherwise raise InvalidInput.
 
-    A key is 1 … 4096 bytes of UTF-8 without NUL; its parts between slashes are neither empty, "." nor "..", so that
-    a tree of keys can always be written out below a folder. Spaces, newlines, leading dashes and any script are fine.
+    A key is 1 to 4096 bytes of UTF-8 without NUL. No part between slashes may be empty, "." or "..", so that a tree of
+    keys can always be written below a local directory. Spaces, newlines, leading dashes and any script are allowed.
     """
     if not isinstance(text, str):
-        raise TypeError(f"a key is a str, not {text!r}")
+        raise TypeError(f"a key must be a str, not {text!r}")
     try:
         size = len(text.encode("utf-8"))
     except UnicodeEncodeError:
         raise InvalidInput(f"a key must be valid UTF-8: {text!r}") from None
     if not 0 < size <= KEY_BYTES_MAX:
-        raise InvalidInput(f"a key has 1 to {KEY_BYTES_MAX} bytes, this one has {size}")
+        raise InvalidInput(f"a key must have 1 to {KEY_BYTES_MAX} bytes, this one has {size}")
     if "\0" in text:
         raise InvalidInput("a key cannot contain a NUL character")
-    if trouble := slash_trouble(text):
-        raise InvalidInput(f"not a key: {text!r}; {trouble}")
+    if problem := slash_trouble(text):
+        raise InvalidInput(f"not a key: {text!r}; {problem}")
     return text
 
 
 def is_hidden(key: str) -> bool:
-    """Whether `key` is a part of an upload that is not complete."""
+    """Return whether `key` is a part of an unfinished multipart upload, which listings hide."""
     return key.startswith(UPLOADS)
 
 
 def spellings(key: str) -> list[str]:
-    """`key` and its other Unicode normal forms: composed (as typed) and decomposed (macOS)."""
-    import unicodedata  # here: keys are mostly checked only
+    """Return `key` and its Unicode normal forms, without duplicates: NFC (as typed) and NFD (as on macOS)."""
+    import unicodedata  # imported late: most commands only validate keys
 
     return list(dict.fromkeys((key, one_spelling(key), unicodedata.normalize("NFD", key))))
 
 
 def one_spelling(text: str) -> str:
-    """The composed form of `text`. It is the same for all `spellings` of a key, by each of which a node finds it."""
+    """Return `text` in Unicode NFC. A node finds a key by any of its normal forms, so compare keys in this form."""
     if text.isascii():
         return text
     import unicodedata
@@ -129,22 +132,22 @@ def one_spelling(text: str) -> str:
 
 
 def known_spelling(key: str, known: Callable[[str], object]) -> str:
-    """The first normal form of `key` for which `known` is true; otherwise `key`."""
+    """Return the first Unicode normal form of `key` for which `known` is true, or `key` itself if there is none."""
     found = spellings(key)
     return key if len(found) == 1 else next((one for one in found if known(one)), key)
 
 
 def slash_trouble(text: str) -> str:
-    """What is wrong with the parts between the slashes of a key, and a suggestion; empty if they are valid."""
+    """Return why the slashes or dots in a key are invalid, with a suggested key, or "" if they are valid."""
     parts = text.split("/")
     if not {"", ".", ".."}.intersection(parts):
         return ""
     meant = "/".join(part for part in parts if part not in ("", "."))
     why = "a key's parts cannot be empty, '.' or '..'"
     if text.startswith("/"):
-        why = "a key does not begin with '/'"
+        why = "a key cannot begin with '/'"
     elif text.endswith("/"):
-        why = "a key does not end with '/'"
+        why = "a key cannot end with '/'"
     return f"{why}; did you mean {meant!r}?" if meant and ".." not in parts else why
 
 
@@ -152,43 +155,44 @@ Value = TypeVar("Value")
 
 
 def several(given: Value | Iterable[Value], kind: type[Value]) -> list[Value]:
-    """An argument that is one value or several, as a list. TypeError: it is neither.
+    """Convert an argument that is either one value or an iterable of values to a list.
 
-    A string is itself a sequence of strings: without this, `remove("ab")` would remove the keys `a` and `b`.
+    Raises TypeError if a value is not of type `kind`. A string is itself a sequence of strings, so without this
+    function `remove("ab")` would remove the keys `a` and `b`.
     """
     if isinstance(given, kind):
         return [given]
     if isinstance(given, str | bytes) or not isinstance(given, Iterable):
-        raise TypeError(f"want a {kind.__name__} or several, not {given!r}")
+        raise TypeError(f"expected a {kind.__name__} or a list of them, not {given!r}")
     values = list(given)
     for value in values:
         if not isinstance(value, kind):
-            raise TypeError(f"want several of {kind.__name__}, and one is {value!r}")
+            raise TypeError(f"expected a list of {kind.__name__}, but it contains {value!r}")
     return values
 
 
 DIGEST_BYTES = 16
 _MODULUS = 2 ** (8 * DIGEST_BYTES)
-_BITS = 8 * Address.size - (BUCKET_COUNT - 1).bit_length()  # of an address after its bucket
+_BITS = 8 * Address.size - (BUCKET_COUNT - 1).bit_length()  # bits of an address that follow its partition number
 
 
 class BucketSum(NamedTuple):
-    """A 20-byte summary of a node's chunks in one bucket: nodes with equal sums hold the same chunks.
+    """A 20-byte checksum of a node's chunks in one partition. Nodes with equal sums hold the same chunks.
 
     The digest is the sum, modulo 2^128, of the last 16 bytes of each address, which are uniformly distributed. It does
-    not depend on the order, and a deleted chunk is subtracted again. Collisions are no attack, since whoever can choose
-    chunks can delete them as well.
+    not depend on the order of the chunks, and a deleted chunk can be subtracted. It need not resist deliberate
+    collisions, since an attacker who can choose chunks can also delete them.
     """
 
     digest: int = 0
     chunks: int = 0
 
     def plus(self, address: bytes) -> BucketSum:
-        """The sum after adding a chunk."""
+        """Return the sum with one chunk added."""
         return BucketSum((self.digest + half_of(address)) % _MODULUS, self.chunks + 1)
 
     def minus(self, address: bytes) -> BucketSum:
-        """The sum after removing a chunk that it contains."""
+        """Return the sum with one of its chunks removed."""
         return BucketSum((self.digest - half_of(address)) % _MODULUS, self.chunks - 1)
 
 
@@ -196,12 +200,12 @@ EMPTY = BucketSum()
 
 
 def half_of(address: bytes) -> int:
-    """The number that an address adds to the digest."""
+    """Return the number that `address` adds to a partition sum: its last 16 bytes as an integer."""
     return int.from_bytes(address[-DIGEST_BYTES:], "big")
 
 
 def sum_of(addresses: Iterable[bytes]) -> BucketSum:
-    """The sum of distinct addresses."""
+    """Return the partition sum of `addresses`, which must be distinct."""
     digest = chunks = 0
     for address in addresses:
         digest += half_of(address)
@@ -210,16 +214,16 @@ def sum_of(addresses: Iterable[bytes]) -> BucketSum:
 
 
 def bucket_of(address: bytes) -> int:
-    """The bucket's number: the first 12 bits of the address."""
+    """Return the partition number of `address`: its first 12 bits."""
     return int.from_bytes(address[:2], "big") >> 4
 
 
 def bucket_bounds(bucket: int) -> tuple[bytes, bytes]:
-    """The lowest and the highest address in the bucket."""
+    """Return the lowest and the highest address in a partition."""
     first = bucket << _BITS
     return first.to_bytes(Address.size, "big"), (first + (1 << _BITS) - 1).to_bytes(Address.size, "big")
 
 
 def before_bucket(bucket: int) -> Address | None:
-    """The last address of the previous bucket, as the `after` of a listing. None for the first bucket."""
+    """Return the address just before a partition, to pass as `after` to a listing. Returns None for partition 0."""
     return None if bucket == 0 else Address(bucket_bounds(bucket - 1)[1])

@@ -1,17 +1,18 @@
-"""Detects members that restarted from an old or copied disk.
+"""Detect members that restarted from a restored or cloned data directory.
 
-A voter's promises are on its disk: its votes and the entries that it acknowledged. A restored disk image has lost some
-of them, and a second process on a copied folder makes them twice. The node itself cannot notice, so its peers remember
-which start of it they met last and how far its log was durable. Each start has a higher number than all before it, and
-no log loses an applied entry.
+Raft relies on a voter's disk to keep its votes and the entries that it acknowledged. A disk restored from a backup has
+lost some of them, and a second process on a cloned data directory votes and acknowledges twice. The node itself cannot
+notice this, so its peers remember its last *incarnation* (one run of the node) and how far its log was durable. Each
+incarnation has a higher number than all earlier ones, and a log never loses an applied entry. A node is therefore
+refused in these cases:
 
-    lower start number than before                                the folder is an older copy: refused
-    same number, another nonce                                    two processes run on copies of a folder: refused
-    higher number, but a shorter log or a lower term than before  the disk was restored: refused
+    lower incarnation number than before                          the data directory is an older copy
+    same number, different nonce                                  two processes run on clones of a data directory
+    higher number, but a shorter log or a lower term than before  the disk was restored from a backup
 
-Nodes tell each other which starts they have met since their own start, so two copies are found as soon as two nodes
-that met different ones can reach each other. What a node only remembers from its disk counts for itself alone: damage
-there must not spread.
+Nodes share the incarnations that they have seen since they started, so two clones are detected as soon as two nodes
+that saw different clones can reach each other. A node never shares what it only read from its own disk, so that damage
+there cannot spread.
 """
 
 from __future__ import annotations
@@ -24,70 +25,76 @@ from dfs_core.model.ids import NodeId
 
 REFUSED = "refused: "  # the prefix of every reason; the refused node recognises its own refusal by it
 REMOVED = f"{REFUSED}it was removed from the cluster, and its id never returns; 'dfs-core join' into an empty folder"
-GIVEN_UP = "a forced recovery went on without it"  # matched in the reasons of released versions, too
-KNOWN_LOSS = 2**62  # as `log_end`: the node knows that entries are missing, and helps nobody to lead who may lack them
+GIVEN_UP = "a forced recovery went on without it"  # must not change: it is also matched in reasons from older releases
+# A `log_end` that means: the node knows that it lost entries, and will not help to elect a leader that may lack them.
+KNOWN_LOSS = 2**62
+# REMOVED and _COPY must not change either: `is_permanent_refusal` looks for them in reasons from other releases.
 _COPY = "Its folder was copied or put back from a backup, and must not be used again"
 
 
 @dataclass(frozen=True, slots=True)
 class Incarnation:
-    """One start of a node, and the log position that it had at least reached."""
+    """One run of a node, and a log position that the node is known to have reached. `boot` numbers the runs."""
 
     boot: int
-    nonce: bytes  # random for each start; empty: two processes were met under one number, and both are refused
+    nonce: bytes  # random for each run; empty if two processes used this number, so that both are refused
     term: int = 0
     log_end: int = 0
 
 
 class Incarnations:
-    """What a node remembers of its peers. A refusal lasts until a start with a higher number."""
+    """The last known incarnation of each peer. A refused peer stays refused until it has a higher number."""
 
     def __init__(self, known: Mapping[NodeId, Incarnation]) -> None:
         self._known = dict(known)
-        self._remembered = set(known)  # not met since this node's start
+        self._from_disk = set(known)  # read from disk, and not seen since this node started
 
     def items(self) -> list[tuple[NodeId, Incarnation]]:
-        """All known starts, sorted by node."""
+        """Return the last known incarnation of each node, sorted by node."""
         return sorted(self._known.items())
 
     def to_tell(self, nodes: Iterable[bytes]) -> list[tuple[NodeId, Incarnation]]:
-        """The starts of `nodes` that were met since this node's start, except refused ones."""
+        """Return the incarnations of `nodes` to report to peers: those seen since startup and not refused."""
         wanted = set(nodes)
         return [
             (node, seen)
             for node, seen in self.items()
-            if node.digest in wanted and node not in self._remembered and seen.nonce
+            if node.digest in wanted and node not in self._from_disk and seen.nonce
         ]
 
     def get(self, node: NodeId) -> Incarnation | None:
-        """The last known start of a node."""
+        """Return the last known incarnation of `node`, or None if there is none."""
         return self._known.get(node)
 
     def meet(self, node: NodeId, met: Incarnation, *, by_vault: bool = False, decides: bool = False) -> str:
-        """Remember this start of `node`, or return why it is refused.
+        """Check an incarnation of `node` and record it. Return the reason if it is refused, otherwise "".
 
-        `by_vault`: this node is a vault. The reason then also covers the case that no full node is left. `decides`:
-        without `node`, nothing can be decided, so it cannot be removed either.
+        The flags select the advice in the reason. `by_vault` is true if this node is a vault; the advice then also
+        covers the case that no full node is left. `needed_for_majority` is true if the cluster has no majority without
+        `node`, so that `node` cannot simply be removed.
         """
         known = self._known.get(node)
-        reason = "" if known is None else _reason(node, known, met, by_vault, decides)
+        reason = "" if known is None else _refusal_reason(node, known, met, by_vault, decides)
         if reason:
             return reason
-        # The log end in a HELLO is compared but not remembered: the newest entries may be uncommitted, and a later
-        # leader may remove them. Only applied entries are remembered (`progressed`).
+        # The log end in a HELLO is compared but not recorded: the newest entries may be uncommitted, and a later leader
+        # may remove them. Only applied entries are recorded (`record_progress`).
         before = Incarnation(met.boot, met.nonce) if known is None else known
         self._known[node] = replace(met, term=max(before.term, met.term), log_end=before.log_end)
-        self._remembered.discard(node)
+        self._from_disk.discard(node)
         return ""
 
     def progressed(self, node: NodeId, boot: int, term: int, log_end: int) -> None:
-        """Note how far this start has applied the log. Reports of another start are ignored."""
+        """Record how far `node` has applied the log. The report is ignored unless `boot` is its known incarnation."""
         known = self._known.get(node)
         if known is not None and known.boot == boot and known.nonce:
             self._known[node] = replace(known, term=max(known.term, term), log_end=max(known.log_end, log_end))
 
     def learn(self, node: NodeId, boot: int, nonce: bytes) -> bool:
-        """A peer has met this start of `node`. True: the start that was met here is refused from now on."""
+        """Record an incarnation of `node` that a peer has seen.
+
+        Returns True if it supersedes or conflicts with the incarnation known here, which is refused from now on.
+        """
         known = self._known.get(node)
         if known is None or boot < known.boot or (boot, nonce) == (known.boot, known.nonce) or not known.nonce:
             return False
@@ -96,24 +103,27 @@ class Incarnations:
 
 
 def is_for_good(reason: str) -> bool:
-    """Whether a node refused for `reason` stays refused: it was removed, or its disk is a copy.
+    """Return whether `reason` refuses a node permanently: it was removed, or its data directory is a copy.
 
-    Bans expire, and a node that a forced recovery left out is recognised by GIVEN_UP.
+    Bans are not permanent, since they expire. A node that a forced recovery left out is recognised by GIVEN_UP instead.
     """
     return reason.startswith(REMOVED) or (reason.startswith(REFUSED) and _COPY in reason)
 
 
 def will_not_return(error: str) -> bool:
-    """Whether a node without a link stays away however often it is started. `error`: as `peers` shows it."""
+    """Return whether a disconnected node is refused permanently, so that restarting it cannot help.
+
+    `error` is its connection error, as `dfs-core peers` shows it.
+    """
     return is_for_good(REFUSED + error.partition(REFUSED)[2])
 
 
-def _reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, decides: bool) -> str:
-    """Why `met` cannot be a successor of `known`; empty if it can. Shown to users."""
+def _refusal_reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, decides: bool) -> str:
+    """Return why incarnation `met` cannot follow `known`, in words for users, or "" if it can."""
     if met.boot < known.boot:
-        what = f"this is start {met.boot} of the node, and start {known.boot} was met before"
+        what = f"this is incarnation {met.boot} of the node, but incarnation {known.boot} was seen before"
     elif met.boot == known.boot and met.nonce != known.nonce:
-        what = f"another process has run as start {met.boot} of the node"
+        what = f"another process has run as incarnation {met.boot} of the node"
     elif (
         met.boot > known.boot
         and met.log_end != KNOWN_LOSS
@@ -124,7 +134,7 @@ def _reason(node: NodeId, known: Incarnation, met: Incarnation, by_vault: bool, 
         )
     ):
         what = (
-            f"its log ends at {met.log_end} in term {met.term}, and was durable up to {known.log_end}"
+            f"its log ends at {met.log_end} in term {met.term}, but was durable up to {known.log_end}"
             f" in term {known.term} before"
         )
     else:

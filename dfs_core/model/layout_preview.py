@@ -1,4 +1,4 @@
-"""The effect of a layout change before it is made: what moves, what fits, and what would be lost."""
+"""Preview a layout change: how much data would move, how much would fit afterwards, and what would be lost."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SAMPLE_CHUNKS = 4096  # gives each node's share with an error of a few percent
 
 @dataclass(frozen=True, slots=True)
 class MemberEdit:
-    """The changes to one member; None: unchanged."""
+    """The changes to one member. A field that is None stays unchanged."""
 
     zone: str | None = None
     capacity: int | None = None
@@ -39,10 +39,11 @@ class NodeShare:
 class Preview:
     """The effect of a layout change. Chunks and bytes are estimates unless the sample contains all chunks.
 
-    - **moved**: copies that a node should hold after the change and not before. They are copied first, then deleted.
-    - **usable**: how many bytes can be stored, each in the wanted number of copies, with nodes filled by their shares.
-    - **at risk**: chunks that lose a copy at once, because a node is removed without draining, and keep fewer than a
-      store requires; **lost**: those that keep none.
+    - `moved_*` counts the copies that a node should hold after the change but not before. The new copies are made
+      before the old ones are deleted.
+    - `usable_*` is how many bytes can be stored with the target number of copies, if nodes fill by their shares.
+    - `at_risk_chunks` lose a copy immediately, because a node is removed without draining, and are left with fewer
+      copies than the write quorum. `lost_chunks` are left with none.
     """
 
     moved_chunks: int
@@ -55,7 +56,7 @@ class Preview:
 
 
 def changed(layout: Layout, edits: Mapping[NodeId, MemberEdit], copies: int | None = None) -> Layout:
-    """The layout with these changes. InvalidInput: there is no such member, or the change is not allowed."""
+    """Return `layout` with these edits applied. Raises InvalidInput if a member is unknown or an edit is invalid."""
     unknown = [node for node in edits if layout.member(node) is None]
     if unknown:
         raise InvalidInput(f"{unknown[0].short} is not a member; 'dfs-core layout' lists them")
@@ -89,11 +90,13 @@ def preview(
     copies: Mapping[bytes, int] | None = None,
     spaces: Callable[[Layout], Mapping[NodeId, Space]] = capacities,
 ) -> Preview:
-    """The effect of changing the layout from `before` to `after`, for `chunks` chunks of `chunk_bytes` in total.
+    """Estimate the effect of changing the layout from `before` to `after`.
 
-    Addresses are hashes, so a few thousand of them are a fair sample. The sample is placed with both layouts, and the
-    result is scaled up. `up`: the nodes whose copies can be reached now. `copies`: how many those chunks need for which
-    the setting does not count. `spaces(layout)`: as if nothing was stored.
+    The cluster has `chunks` chunks of `chunk_bytes` in total. Addresses are hashes, so a few thousand of them are a
+    fair sample. The sample is placed with both layouts, and the result is scaled up.
+
+    `up` are the nodes that are reachable now. `copies` is the target number of copies of those chunks that override the
+    setting. `spaces(layout)` returns the free space that each node would have if nothing were stored.
     """
     sampled_bytes = sum(size for _, size in sample)
     of_chunks = chunks / len(sample) if sample else 0.0
@@ -109,8 +112,8 @@ def preview(
         for at, nodes in enumerate((old, new)):
             for node in nodes:
                 placed[node][at] += size
-        came = len(set(new) - set(old))
-        moved, moved_bytes = moved + came, moved_bytes + came * size
+        added = len(set(new) - set(old))
+        moved, moved_bytes = moved + added, moved_bytes + added * size
         left = len(reachable.intersection(old))
         if left < len(old):
             lost += not left

@@ -1,29 +1,29 @@
-"""Decides whether a peer is up, and which nodes to declare out.
+"""Failure detection: decide whether a peer is up, and which nodes to mark out.
 
-**Up, suspect, down** is one node's own view of one peer, from the time when it last heard it:
+**Up, suspect, down** is one node's own view of one peer, based on when it last received a message from that peer:
 
-    UNKNOWN ──heard──► UP ──silent for 3 s, or link lost──► SUSPECT ──silent for 10 s──► DOWN
+    UNKNOWN ─message─► UP ──silent for 3 s, or link lost──► SUSPECT ──silent for 10 s──► DOWN
        │               ▲                                       │                          │
-       └──10 s──► DOWN └──────────────── heard ────────────────┴──────────────────────────┘
+       └──10 s──► DOWN └─────────────── message ───────────────┴──────────────────────────┘
 
-A lost link is a hint, not proof: the peer may dial again at once. If round trips take more than a second, both times
-grow with them (`round_trips.patience`).
+A lost link is a hint, not proof, since the peer may reconnect immediately. If round trips take more than a second, both
+timeouts grow with them (`round_trips.timeout_factor`).
 
-**Out** is a state of the member list, so it is decided in the log. The leader evaluates `decide_out` every second:
+**Out** is a state in the member list, so it is decided in the log. The leader evaluates `decide_out` every second:
 
-- Every node reports for how long it has not heard each peer. A node counts as silent for the longest time on which a
-  majority of the reporting nodes agree. One node with a bad cable thus cannot put another one out.
-- A joined node goes out after `out_s` of silence. Draining nodes do not: nothing new is placed on them, and the state
-  `out` would replace `draining`.
-- A node that comes and goes is out only after the time that it named, if that is longer.
-- Nodes that disappear within one minute, if they are more than a third of the storing nodes, probably share a broken
-  switch. Copying all their chunks would fill the others for nothing, so they are *held*: they go out only after
-  HELD_FACTOR × `out_s`, the longest silent first, one in each `out_s`, so that its copies are replaced before the next
-  one goes. A held node stays held until it is heard: otherwise the last one to return would look as if it had failed
-  alone.
-- A node that is out comes back once it is heard and has read in the log that it was out.
+- Every node reports how long each peer has been silent. A node counts as silent for the longest time on which a
+  majority of the reporting nodes agree, so one node with a bad cable cannot get another node marked out.
+- A joined node is marked out after `out_s` of silence. A draining node is not: nothing new is placed on it, and the
+  state `out` would replace `draining`.
+- An intermittent node is marked out only after its own allowed offline time, if that is longer.
+- If more than a third of the storing nodes disappear within one minute, they probably share a broken switch. Copying
+  all their chunks would fill the other nodes for nothing, so they are *held*: they are marked out only after
+  HELD_FACTOR × `out_s`, starting with the longest silent, and only one per `out_s`, so that its copies are replaced
+  before the next follows. A held node stays held until it responds; otherwise the last node to return would look as if
+  it had failed alone.
+- A node that is out is marked in again once it responds and has read in the log that it was out.
 
-Times are monotonic seconds and passed in. Nodes report durations, so no two clocks are compared.
+The caller passes in all times, as monotonic seconds. Nodes report durations, so no two clocks are compared.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from dfs_core.model.round_trips import patience
 
 
 class PeerState(Enum):
-    """This node's view of a peer."""
+    """The liveness of a peer, as this node sees it."""
 
     UNKNOWN = "unknown"
     UP = "up"
@@ -48,24 +48,24 @@ class PeerState(Enum):
 
 
 class Liveness:
-    """Tracks when one peer was last heard, starting at `now`."""
+    """The failure detector for one peer. Tracks when the last message arrived, starting at `now`."""
 
     def __init__(self, now: float) -> None:
         self.was_heard = False
-        self._since = now  # last heard, or watched since
+        self._since = now  # time of the last message, or when tracking began
         self._lost = False
 
     def heard(self, now: float) -> None:
-        """Something arrived from the peer."""
+        """Record that a message arrived from the peer."""
         self._since = max(self._since, now)
         self.was_heard, self._lost = True, False
 
     def lost(self) -> None:
-        """The link to the peer broke: it is suspected until it is heard again."""
+        """Record that the link to the peer broke. The peer is suspect until its next message arrives."""
         self._lost = True
 
     def at(self, now: float, slow_s: float = 0.0) -> PeerState:
-        """The peer's state at `now`. `slow_s`: what a slow round trip to it takes."""
+        """Return the peer's state at `now`. `slow_s` is the time of a slow round trip, and extends the timeouts."""
         silent_s = (now - self._since) / patience(slow_s)
         if silent_s >= DOWN_AFTER_S:
             return PeerState.DOWN
@@ -76,16 +76,16 @@ class Liveness:
         return PeerState.UP
 
     def silent_s(self, now: float) -> float:
-        """The time since the peer was last heard."""
+        """Return the seconds since the last message from the peer."""
         return max(0.0, now - self._since)
 
 
 @dataclass(frozen=True, slots=True)
 class BrokenLink:
-    """Two nodes that are up, but `deaf` does not hear `unheard`: a broken cable, firewall rule or route.
+    """A network fault between two nodes that are both up, such as a broken cable, firewall rule or route.
 
-    `mutual`: neither hears the other; `deaf` is then the lower id. Otherwise the link fails in one direction, and the
-    deaf side closes it after ten seconds.
+    `receiver` gets no messages from `sender`. If `mutual` is true, both directions fail, and `receiver` is the node
+    with the lower id. Otherwise only one direction fails, and `receiver` closes the link after ten seconds.
     """
 
     deaf: NodeId
@@ -95,12 +95,12 @@ class BrokenLink:
     def __str__(self) -> str:
         deaf, unheard = self.deaf.short, self.unheard.short
         if self.mutual:
-            return f"{deaf} and {unheard} do not hear each other, though both are up"
-        return f"{deaf} does not hear {unheard}, though {unheard} hears {deaf}"
+            return f"{deaf} and {unheard} cannot reach each other, though both are up"
+        return f"{deaf} receives nothing from {unheard}, though the other direction works"
 
 
 def broken_links(unheard: Mapping[NodeId, Set[NodeId]]) -> list[BrokenLink]:
-    """All broken links, in node order. `unheard`: for each node that is up, the peers that it does not hear."""
+    """Return all broken links, in node order. `unheard` maps each node that is up to the peers that it cannot reach."""
     found = []
     for deaf in sorted(unheard):
         for other in sorted(unheard[deaf] & unheard.keys()):
@@ -110,14 +110,17 @@ def broken_links(unheard: Mapping[NodeId, Set[NodeId]]) -> list[BrokenLink]:
     return found
 
 
-SAME_TIME_S = 60.0  # failures within this time may have one cause
-HELD_FACTOR = 6  # an hour by default: long enough for somebody to replace a switch
+SAME_TIME_S = 60.0  # failures within this time may have a common cause
+HELD_FACTOR = 6  # an hour by default: long enough to replace a switch
 Silences = Mapping[NodeId, float]
 
 
 @dataclass(frozen=True, slots=True)
 class OutDecision:
-    """Which members to declare out, which to take back, and which are held, in node order."""
+    """The members to mark out, to mark in again (`back`), and to leave in for now after a mass failure (`held`).
+
+    Each tuple is in node order.
+    """
 
     out: tuple[NodeId, ...] = ()
     back: tuple[NodeId, ...] = ()
@@ -125,12 +128,14 @@ class OutDecision:
 
 
 def silent_s(node: NodeId, views: Mapping[NodeId, Silences]) -> float:
-    """For how long a majority of the reporting nodes has not heard `node`; 0.0 without such a majority.
+    """Return how long `node` has been silent to a majority of the reporting nodes, or 0.0 if it is not.
 
-    A node hears itself, and every peer that its report does not name.
+    A node is never silent to itself, nor to a peer whose report does not list it.
     """
-    told = sorted((view.get(node, 0.0) if teller != node else 0.0 for teller, view in views.items()), reverse=True)
-    return told[len(told) // 2] if told else 0.0
+    durations = sorted(
+        (view.get(node, 0.0) if reporter != node else 0.0 for reporter, view in views.items()), reverse=True
+    )
+    return durations[len(durations) // 2] if durations else 0.0
 
 
 def decide_out(
@@ -142,19 +147,19 @@ def decide_out(
     out_s: float,
     rested_s: float,
 ) -> OutDecision:
-    """Decide which members go out and which come back.
+    """Decide which members to mark out and which to mark in again.
 
-    `views`: the report of each node that is up, including the leader. `level`: the nodes that have read in the log that
-    they are out. `held`: from the last decision. `rested_s`: time since this leader last put a held node out, or since
-    it became leader.
+    `views` contains the report of each node that is up, including the leader. `caught_up` are the nodes that have read
+    in the log that they are out. `held` comes from the previous decision. `since_last_out_s` is the time since this
+    leader last marked a held node out, or since it became leader.
     """
     nodes = [member for member in members if member.is_node]
     silences = {member.node: silent_s(member.node, views) for member in nodes}
     joined = sorted(member.node for member in nodes if member.state == "joined")
-    crowd = _went_together(nodes, silences) | set(held)
-    holding = [node for node in joined if node in crowd and silences[node] > 0.0]
-    patience_s = {member.node: max(out_s, member.away_ms / 1000) for member in nodes}
-    out = [node for node in joined if silences[node] >= patience_s[node] and node not in crowd]
+    mass_failure = _failed_together(nodes, silences) | set(held)
+    holding = [node for node in joined if node in mass_failure and silences[node] > 0.0]
+    timeout_s = {member.node: max(out_s, member.away_ms / 1000) for member in nodes}
+    out = [node for node in joined if silences[node] >= timeout_s[node] and node not in mass_failure]
     overdue = [node for node in holding if silences[node] >= HELD_FACTOR * out_s]
     if overdue and rested_s >= out_s:
         first = max(overdue, key=lambda node: (silences[node], node.digest))
@@ -168,8 +173,8 @@ def decide_out(
     return OutDecision(tuple(sorted(out)), tuple(sorted(back)), tuple(holding))
 
 
-def _went_together(nodes: Sequence[Member], silences: Silences) -> frozenset[NodeId]:
-    """The nodes that went down within a minute of each other, if they are more than a third of the storing nodes."""
+def _failed_together(nodes: Sequence[Member], silences: Silences) -> frozenset[NodeId]:
+    """Return the nodes that failed within a minute of each other, if they are over a third of the storing nodes."""
     nodes = [member for member in nodes if member.stores_chunks and not member.comes_and_goes]
     storing = len(nodes)
     down = sorted(
@@ -177,9 +182,9 @@ def _went_together(nodes: Sequence[Member], silences: Silences) -> frozenset[Nod
         key=lambda each: (each[0], each[1].digest),
     )
     down = [each for each in down if each[0] >= DOWN_AFTER_S]
-    crowd: set[NodeId] = set()
+    mass_failure: set[NodeId] = set()
     for at, (silence, _) in enumerate(down):
         together = [node for other, node in down[at:] if other - silence <= SAME_TIME_S]
         if len(together) > 1 and 3 * len(together) > storing:
-            crowd.update(together)
-    return frozenset(crowd)
+            mass_failure.update(together)
+    return frozenset(mass_failure)

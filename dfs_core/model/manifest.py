@@ -1,8 +1,9 @@
-"""Manifests: a file as an ordered list of chunks.
+"""Encode and decode manifests, which describe a file as an ordered list of chunks.
 
-A manifest has one head (part 0) and pages (parts 1, 2, …) of up to PAGE_CHUNKS_MAX chunks. The log contains the chunk
-addresses in clear, so that references can be counted; this module encodes the rest, which is encrypted. A page can be
-written while the file is still being read. The head comes last, since it contains size and hash.
+A manifest has one head (manifest part 0) and pages (manifest parts 1, 2, …) of up to PAGE_CHUNKS_MAX chunks. The log
+contains the chunk addresses unencrypted, so that references can be counted; this module encodes the rest, which is then
+encrypted. A page can be written while the file is still being read. The head is written last, since it contains the
+file's size and hash.
 
     head   "dfsM1" | kind u8 = 0 | chunk_bytes u32 | size u64 | content_hash 32 | inlined u8 | size bytes if inlined
     head   "dfsM2" | the same | attributes | parts           only if there are any
@@ -11,11 +12,12 @@ written while the file is still being read. The head comes last, since it contai
     attributes   count u16 | count × (bytes u16 | name | bytes u16 | value), ascending by name
     parts        count u16 | count × (repeats u16 | size u64 | chunk_bytes u32)
 
-A version that was composed of others has parts. Each part keeps its chunks, so it begins with a new chunk and a new
-manifest page. Consecutive equal parts are one entry, since most uploads have parts of one size.
+A version that was composed of other versions, as in a multipart upload, has file parts (`Part`). Each keeps its chunks,
+so it begins with a new chunk and a new manifest page. Consecutive equal parts are run-length encoded, since most
+multipart uploads use one part size.
 
-Both encodings are canonical: each value has one byte string, and decoders accept no other. Integers are big-endian.
-Decoders raise InvalidInput for malformed input and allocate no more than they received.
+Both encodings are canonical: each value has exactly one byte string, and decoders accept no other. Integers are
+big-endian. Decoders raise InvalidInput for malformed input and allocate no more than they received.
 """
 
 from __future__ import annotations
@@ -44,14 +46,14 @@ Attributes = tuple[tuple[str, str], ...]
 
 
 class Part(NamedTuple):
-    """A part of a file: its size, and the size of the chunks that it was cut into."""
+    """One part of a composed file, such as a multipart upload: its size and the size of its chunks."""
 
     size: int
     chunk_bytes: int
 
 
 class Piece(NamedTuple):
-    """The bytes `start` … `end` (exclusive) of a chunk, given by its manifest page (from 0) and its place there."""
+    """A byte range (`end` is exclusive) within the chunk at index `place` of manifest page `page`, both from 0."""
 
     page: int
     place: int
@@ -61,20 +63,20 @@ class Piece(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PartMap:
-    """Where in the file and in the manifest each part begins."""
+    """An index of where each part of a file begins, as a byte offset and as a manifest page."""
 
     parts: tuple[Part, ...]
-    offsets: tuple[int, ...]  # of each part's first byte, and of the end of the file
-    pages: tuple[int, ...]  # before each part, and of all
+    offsets: tuple[int, ...]  # offset of each part's first byte, then the size of the file
+    pages: tuple[int, ...]  # number of pages before each part, then the total
 
     @classmethod
     def of(cls, parts: tuple[Part, ...]) -> PartMap:
-        """The map of parts that follow each other."""
+        """Build the map for these consecutive parts."""
         pages = (-(-chunk_count(*part) // PAGE_CHUNKS_MAX) for part in parts)
         return cls(parts, (0, *accumulate(part.size for part in parts)), (0, *accumulate(pages)))
 
     def pieces(self, start: int, end: int | None) -> Iterator[Piece]:
-        """The pieces of chunks that contain the bytes `start` … `end`. Errors as of `check_range`."""
+        """Yield the chunk ranges that cover bytes `start` to `end`. Raises InvalidInput if the range is invalid."""
         start, stop = check_range(start, end, self.offsets[-1])
         index = bisect_right(self.offsets, start) - 1
         while start < stop:
@@ -86,7 +88,7 @@ class PartMap:
             start = self.offsets[index]
 
     def lengths(self, page: int) -> list[int]:
-        """The lengths of the chunks in manifest page `page` (from 0). InvalidInput: there is no such page."""
+        """Return the chunk lengths in manifest page `page` (from 0). Raises InvalidInput if it does not exist."""
         if not 0 <= page < self.pages[-1]:
             raise InvalidInput(f"a manifest of {self.pages[-1]} pages has no page {page}")
         index = bisect_right(self.pages, page) - 1
@@ -97,20 +99,23 @@ class PartMap:
 
 
 def check_parts(parts: tuple[Part, ...], size: int, chunk_bytes: int) -> None:
-    """InvalidInput unless these are the parts of a file of `size` bytes whose largest chunks have `chunk_bytes`."""
+    """Raise InvalidInput unless `parts` add up to `size` bytes and their largest chunk size is `chunk_bytes`."""
     if not 1 < len(parts) <= PARTS_MAX:
-        raise InvalidInput(f"a file is composed of 2 to {PARTS_MAX} parts, not {len(parts)}")
+        raise InvalidInput(f"a composed file must have 2 to {PARTS_MAX} parts, not {len(parts)}")
     for part in set(parts):
         check_chunk_bytes(part.chunk_bytes)
         if not 0 < part.size <= FILE_BYTES_MAX:
-            raise InvalidInput(f"a part has 1 to {FILE_BYTES_MAX} bytes, not {part.size}")
+            raise InvalidInput(f"a part must have 1 to {FILE_BYTES_MAX} bytes, not {part.size}")
     if sum(part.size for part in parts) != size or max(part.chunk_bytes for part in parts) != chunk_bytes:
-        raise InvalidInput(f"these parts do not make a file of {size} bytes with chunks of {chunk_bytes}")
+        raise InvalidInput(f"these parts do not add up to a file of {size} bytes with chunks of {chunk_bytes} bytes")
 
 
 def attributes_of(given: Mapping[str, str]) -> Attributes:
-    """Attributes in the order in which a head has them. InvalidInput: they are too long, or no text."""
-    if not given:  # as most files
+    """Return attributes in the canonical order of a manifest head.
+
+    Raises InvalidInput if they are too long or not valid UTF-8.
+    """
+    if not given:  # the common case
         return ()
     found = tuple(sorted(given.items(), key=lambda pair: pair[0].encode("utf-8", "surrogatepass")))
     check_attributes(found)
@@ -118,10 +123,10 @@ def attributes_of(given: Mapping[str, str]) -> Attributes:
 
 
 def check_attributes(attributes: Attributes) -> None:
-    """InvalidInput unless a head can have these attributes."""
+    """Raise InvalidInput unless the attributes are valid UTF-8, fit the size limit and have unique, sorted names."""
     size, last, sorted_ = 0, b"", True
     try:
-        for name, value in attributes:  # a listing checks thousands: one pass, and ASCII is not encoded to be counted
+        for name, value in attributes:  # fast path for listings: one pass, and ASCII values are not encoded
             encoded = name.encode()
             sorted_ = sorted_ and last < encoded
             last = encoded
@@ -129,13 +134,13 @@ def check_attributes(attributes: Attributes) -> None:
     except UnicodeEncodeError:
         raise InvalidInput("an attribute's name and value must be valid UTF-8") from None
     if size > ATTRIBUTES_BYTES_MAX:
-        raise InvalidInput(f"attributes have at most {ATTRIBUTES_BYTES_MAX} bytes in all, these have {size}")
+        raise InvalidInput(f"attributes can have at most {ATTRIBUTES_BYTES_MAX} bytes in total, these have {size}")
     if not sorted_:
-        raise InvalidInput("attributes have names, each another one, and are sorted by them")
+        raise InvalidInput("attribute names must be non-empty, unique and sorted")
 
 
 def encode_additions(attributes: Attributes, parts: tuple[Part, ...]) -> bytes:
-    """What follows in a head of the second form."""
+    """Encode the attributes and parts that follow the fixed fields in a "dfsM2" head."""
     written = [_COUNT.pack(len(attributes))]
     for text in (text.encode() for pair in attributes for text in pair):
         written += _COUNT.pack(len(text)), text
@@ -145,7 +150,7 @@ def encode_additions(attributes: Attributes, parts: tuple[Part, ...]) -> bytes:
 
 
 def decode_additions(data: bytes | memoryview) -> tuple[Attributes, tuple[Part, ...]]:
-    """InvalidInput: `encode_additions` does not produce these bytes."""
+    """Decode the attributes and parts of a "dfsM2" head. Raises InvalidInput if `data` is not canonical."""
     data = bytes(data)
     try:
         texts: list[str] = []
@@ -159,17 +164,17 @@ def decode_additions(data: bytes | memoryview) -> tuple[Attributes, tuple[Part, 
         (count,) = _COUNT.unpack_from(data, at)
         rest = data[at + _COUNT.size :]
         if len(rest) != count * _RUN.size:
-            raise InvalidInput(f"{len(rest)} bytes follow a manifest head that announced {count} kinds of parts")
+            raise InvalidInput(f"{len(rest)} bytes follow a manifest head that announced {count} runs of parts")
     except (IndexError, struct.error, UnicodeDecodeError) as error:
         raise InvalidInput(f"a manifest head with damaged attributes: {error}") from None
     attributes = tuple(zip(texts[::2], texts[1::2], strict=True))
-    if not count:  # as of most files
+    if not count:  # the common case
         return attributes, ()
     runs = [(repeats, Part(size, chunk_bytes)) for repeats, size, chunk_bytes in _RUN.iter_unpack(rest)]
     if sum(repeats for repeats, _ in runs) > PARTS_MAX:
         raise InvalidInput(f"a manifest head announced more than {PARTS_MAX} parts")
     if any(not repeats for repeats, _ in runs) or len(runs) != sum(1 for _ in groupby(part for _, part in runs)):
-        raise InvalidInput("a manifest head repeats a kind of parts, or has none of it")
+        raise InvalidInput("a manifest head has an empty run of parts, or two equal runs in a row")
     return attributes, tuple(part for repeats, part in runs for _ in range(repeats))
 
 
@@ -195,9 +200,9 @@ class ChunkRef:
 
     def __post_init__(self) -> None:
         if len(self.address) != ADDRESS_BYTES or len(self.secret) != SECRET_BYTES:
-            raise InvalidInput(f"a chunk's address and secret have {ADDRESS_BYTES} bytes each")
+            raise InvalidInput(f"a chunk's address and secret must have {ADDRESS_BYTES} bytes each")
         if not 0 < self.length <= CHUNK_BYTES_MAX:
-            raise InvalidInput(f"a chunk has 1 to {CHUNK_BYTES_MAX} bytes, not {self.length}")
+            raise InvalidInput(f"a chunk must have 1 to {CHUNK_BYTES_MAX} bytes, not {self.length}")
 
     def __repr__(self) -> str:
         return f"ChunkRef({self.address.hex()[:12]}, length={self.length})"
@@ -205,33 +210,33 @@ class ChunkRef:
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Up to PAGE_CHUNKS_MAX consecutive chunks of a version, all encrypted under one secret epoch."""
+    """A manifest page: up to PAGE_CHUNKS_MAX consecutive chunks of a version, all encrypted under one secret epoch."""
 
     epoch: int
     refs: tuple[ChunkRef, ...]
 
     def __post_init__(self) -> None:
         if not 0 < len(self.refs) <= PAGE_CHUNKS_MAX:
-            raise InvalidInput(f"a manifest page has 1 to {PAGE_CHUNKS_MAX} chunks, not {len(self.refs)}")
+            raise InvalidInput(f"a manifest page must have 1 to {PAGE_CHUNKS_MAX} chunks, not {len(self.refs)}")
         if not 0 <= self.epoch <= EPOCH_MAX:
-            raise InvalidInput(f"{self.epoch} is no secret epoch")
+            raise InvalidInput(f"{self.epoch} is not a valid secret epoch")
 
     def __repr__(self) -> str:
         return f"Page(epoch={self.epoch}, {len(self.refs)} chunks)"
 
     @property
     def addresses(self) -> list[bytes]:
-        """The chunk addresses in order, which the log contains in clear."""
+        """The addresses of the page's chunks, in order. The log contains them unencrypted."""
         return [ref.address for ref in self.refs]
 
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The properties of the whole file.
+    """The head of a manifest: the properties of the whole file.
 
     `content_hash` is the BLAKE3 digest of the file. `inline` is the content of a file of at most INLINE_BYTES_MAX
-    bytes, which has no chunks; otherwise None. `parts` is empty for a file that was stored in one piece; `chunk_bytes`
-    is the largest of theirs.
+    bytes, which has no chunks, and None for other files. `parts` is empty unless the file was composed of parts;
+    `chunk_bytes` is then the largest of their chunk sizes.
     """
 
     chunk_bytes: int
@@ -245,16 +250,16 @@ class Head:
     def __post_init__(self) -> None:
         check_chunk_bytes(self.chunk_bytes)
         if not 0 <= self.size <= FILE_BYTES_MAX:
-            raise InvalidInput(f"a file has at most {FILE_BYTES_MAX} bytes, not {self.size}")
+            raise InvalidInput(f"a file can have at most {FILE_BYTES_MAX} bytes, not {self.size}")
         if len(self.content_hash) != HASH_BYTES:
-            raise InvalidInput(f"a content hash has {HASH_BYTES} bytes, not {len(self.content_hash)}")
+            raise InvalidInput(f"a content hash must have {HASH_BYTES} bytes, not {len(self.content_hash)}")
         if self.inline is None:
             if self.size == 0:
-                raise InvalidInput("an empty file has no chunks: it is inlined")
+                raise InvalidInput("an empty file has no chunks and must be inlined")
         elif len(self.inline) != self.size or self.size > INLINE_BYTES_MAX:
-            raise InvalidInput(f"{len(self.inline)} inlined bytes do not make a file of {self.size}")
+            raise InvalidInput(f"a file of {self.size} bytes cannot have {len(self.inline)} inlined bytes")
         elif self.parts:
-            raise InvalidInput("an inlined file has no parts")
+            raise InvalidInput("an inlined file cannot have parts")
         if self.attributes:
             check_attributes(self.attributes)
         if self.parts:
@@ -266,7 +271,7 @@ class Head:
 
     @property
     def _map(self) -> PartMap:
-        """Made when it is first needed: listings do without."""
+        """The part map, built on first use because listings do not need it."""
         if self._known_map is None:
             chunked = self.parts or ((Part(self.size, self.chunk_bytes),) if self.inline is None else ())
             object.__setattr__(self, "_known_map", PartMap.of(chunked))
@@ -279,16 +284,19 @@ class Head:
         return self._map.pages[-1]
 
     def pieces(self, start: int = 0, end: int | None = None) -> Iterator[Piece]:
-        """The pieces of chunks that contain the bytes `start` … `end` (exclusive). InvalidInput: outside the file."""
+        """Yield the chunk ranges that cover bytes `start` to `end` (exclusive) of the file.
+
+        Raises InvalidInput if the range starts outside the file or ends before it starts.
+        """
         return self._map.pieces(start, end)
 
     def lengths(self, page: int) -> list[int]:
-        """The lengths of the chunks in manifest page `page`, from 0. Page n is part n + 1 of the manifest."""
+        """Return the lengths of the chunks in manifest page `page` (from 0). Page n is manifest part n + 1."""
         return self._map.lengths(page)
 
 
 def encode_head(head: Head) -> bytes:
-    """Encode `head`, to be encrypted as part 0."""
+    """Encode `head`. The caller encrypts the result as manifest part 0."""
     inlined = head.inline is not None
     more = encode_additions(head.attributes, head.parts) if head.attributes or head.parts else b""
     marker = MARKER_2 if more else MARKER
@@ -297,39 +305,39 @@ def encode_head(head: Head) -> bytes:
 
 
 def decode_head(plain: bytes | bytearray | memoryview) -> Head:
-    """Decode a decrypted head. InvalidInput: `encode_head` does not produce these bytes."""
+    """Decode a decrypted manifest head. Raises InvalidInput if `plain` is malformed or not canonical."""
     view = memoryview(plain)
     if len(view) < _HEAD.size:
-        raise InvalidInput(f"a manifest head has at least {_HEAD.size} bytes, not {len(view)}")
+        raise InvalidInput(f"a manifest head must have at least {_HEAD.size} bytes, not {len(view)}")
     marker, kind, chunk_bytes, size, content_hash, inlined = _HEAD.unpack_from(view)
     _check_marker(MARKER if marker == MARKER_2 else marker, kind, _KIND_HEAD)
     rest = view[_HEAD.size :]
     if inlined not in (0, 1):
-        raise InvalidInput("a manifest head says neither inlined nor chunked")
+        raise InvalidInput("a manifest head has an invalid 'inlined' flag")
     content = size if inlined else 0
     if len(rest) < content or (marker == MARKER and len(rest) > content):
         raise InvalidInput(f"{len(rest)} bytes follow a manifest head that announced {content}")
     attributes, parts = decode_additions(rest[content:]) if marker == MARKER_2 else ((), ())
     if marker == MARKER_2 and not attributes and not parts:
-        raise InvalidInput("a manifest head without attributes and parts has the first form")
+        raise InvalidInput("a manifest head without attributes or parts must use the format dfsM1")
     return Head(chunk_bytes, size, content_hash, bytes(rest[:content]) if inlined else None, attributes, parts)
 
 
 def encode_page(page: Page) -> bytes:
-    """Encode the secrets and lengths of a page, without addresses, to be encrypted as part n + 1."""
+    """Encode the chunk secrets and lengths of a page, but not its addresses. The caller encrypts the result."""
     fixed = _PAGE.pack(MARKER, _KIND_PAGE, page.epoch, len(page.refs))
     return fixed + b"".join(_REF.pack(ref.secret, ref.length) for ref in page.refs)
 
 
 def decode_page(plain: bytes | bytearray | memoryview, addresses: Sequence[bytes]) -> Page:
-    """Decode a decrypted page, given the addresses of its chunks from the log.
+    """Decode a decrypted manifest page, given the addresses of its chunks from the log.
 
-    InvalidInput: `encode_page` does not produce these bytes, or the number of addresses differs. A wrong order of the
-    addresses is noticed when a chunk fails to decrypt.
+    Raises InvalidInput if `plain` is malformed or the number of addresses differs. Addresses in the wrong order are
+    only noticed when a chunk fails to decrypt.
     """
     view = memoryview(plain)
     if len(view) < _PAGE.size:
-        raise InvalidInput(f"a manifest page has at least {_PAGE.size} bytes, not {len(view)}")
+        raise InvalidInput(f"a manifest page must have at least {_PAGE.size} bytes, not {len(view)}")
     marker, kind, epoch, count = _PAGE.unpack_from(view)
     _check_marker(marker, kind, _KIND_PAGE)
     rest = view[_PAGE.size :]
@@ -342,16 +350,18 @@ def decode_page(plain: bytes | bytearray | memoryview, addresses: Sequence[bytes
 
 
 def check_lengths(head: Head, page_number: int, page: Page) -> None:
-    """Raise InvalidInput unless the chunks of `page` have the number and lengths that follow from `head`."""
+    """Raise InvalidInput unless the number and lengths of the chunks in `page` match what `head` implies."""
     lengths = head.lengths(page_number)
     if [ref.length for ref in page.refs] != lengths:
         raise InvalidInput(
-            f"manifest page {page_number} has {len(page.refs)} chunks, its head wants {len(lengths)} others"
+            f"the {len(page.refs)} chunks of manifest page {page_number} do not match the {len(lengths)} in its head"
         )
 
 
 def _check_marker(marker: bytes, kind: int, wanted: int) -> None:
     if marker != MARKER:
-        raise InvalidInput(f"a manifest starts with {MARKER.decode()}, not {marker!r}; a newer dfs may have written it")
+        raise InvalidInput(
+            f"a manifest must start with {MARKER.decode()}, not {marker!r}; a newer dfs may have written it"
+        )
     if kind != wanted:
         raise InvalidInput(f"this part of a manifest is of kind {kind}, not {wanted}")

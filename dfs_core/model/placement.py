@@ -1,38 +1,39 @@
-"""Which nodes hold a chunk: weighted rendezvous hashing, in distinct zones.
+"""Chunk placement: choose the nodes that hold a chunk by weighted rendezvous hashing, in distinct zones.
 
-Each node gets a score for each chunk; the lowest scores win. With u uniform in (0, 1], computed from address and node
-id, the score is −log2(u) / weight. This is an exponential variable with a rate proportional to the weight, so a node is
-first with a probability proportional to its weight. Scores of different nodes are independent. As long as the weights
-stay, a node that joins or leaves therefore moves only its own copies, at most one of each chunk.
+Each node gets a score for each chunk, and the lowest scores win. With u uniform in (0, 1], computed from the address
+and the node id, the score is −log2(u) / weight. This is an exponential variable with a rate proportional to the weight,
+so a node is first with a probability proportional to its weight. Scores of different nodes are independent. As long as
+the weights do not change, a node that joins or leaves therefore moves only its own copies, at most one of each chunk.
 
-**Weights** are chosen such that the probability of being among the first R is the node's achievable share (below). With
-equal capacities they are equal. With unequal ones, a layout change shifts all weights slightly and moves a few more
-copies than necessary (docs/decisions/0010-placement.md).
+**Weights** are chosen so that a node's probability of being among the first R is its achievable share (see below).
+Equal capacities give equal weights. With unequal capacities, a layout change shifts all weights slightly and moves a
+few more copies than necessary (docs/decisions/0010-placement.md).
 
 **Zones.** Nodes are ranked by score within their zone and ordered by (rank, score): first the best node of each zone,
 then the second best of each. The first R nodes are thus in as many zones as possible. A node without a zone is its own
 zone. Taking the best node of each zone first is a weighted draw among zones, since the lowest of several exponential
-variables is exponential with the sum of their rates. With at least R zones, zones get their achievable shares and
-divide them by capacity. With fewer, each zone has R ÷ zones copies of each chunk, rounded either way, and its nodes get
-their shares of these.
+variables is exponential with the sum of their rates. With at least R zones, each zone gets its achievable share and
+divides it among its nodes by capacity. With fewer zones, each has R ÷ zones copies of each chunk, rounded up or down,
+and its nodes get their shares of these.
 
-**Vaults and full nodes.** If `Layout.vault_copies` is set, each kind gets a fixed number of copies of every chunk
-(`Layout.copies_by_kind`), with shares of its own. All vaults together then hold everything. The kind with fewer zones
-to spare chooses first, and the other one avoids these zones. Up to three copies thus lie in as many zones as these
-numbers allow, and more copies nearly always.
+**Vaults and full nodes.** If `Layout.vault_copies` is set, each kind of node gets a fixed number of copies of every
+chunk (`Layout.copies_by_kind`), with separately computed shares. The vaults together then hold everything. The kind
+with fewer zones to spare chooses first, and the other kind avoids these zones. Up to three copies thus always lie in as
+many zones as these numbers allow, and more copies nearly always do.
 
-**Other numbers of copies.** A folder may want more or fewer copies than the setting R. All numbers of a chunk cut the
-same order (`_cut`): the holders of fewer copies are among those of more. So two nodes that know different numbers never
-both delete a copy because the other one has it. The first R of this order are the holders above, so that nothing moves
-in folders without a number of their own. Among them, nodes follow each other by zone and capacity; with vaults, a vault
-comes first and a full node second.
+**Copies per folder.** A folder may be set to more or fewer copies than the setting R. For every number, the holders are
+a prefix of the same order (`_prefix_order`), so the holders of fewer copies are among the holders of more. Two nodes
+that assume different numbers therefore never both delete a copy because the other has it. The first R nodes of this
+order are the holders described above, so that nothing moves in folders without their own number. Among them, nodes are
+ordered by zone and capacity; if there are vaults, a vault comes first and a full node second.
 
-**Nodes that come and go** hold the share that they would have as any other node. The others hold R copies without them.
+**Intermittent nodes** hold the share that they would hold as ordinary nodes. The other nodes hold R copies without
+them.
 
-**Equal results on every machine.** Two nodes that compute different weights or scores would disagree about holders for
-ever. Scores are therefore integers; the logarithm is a table of 1,024 steps with linear interpolation (error below
-2e-7). Weights use only +, −, × and ÷ of IEEE doubles in a fixed order, which are exact everywhere, and an exponential
-function of our own.
+**Determinism.** Two nodes that computed different weights or scores would permanently disagree about holders. Scores
+are therefore integers, and the logarithm is a table of 1,024 steps with linear interpolation (error below 2e-7).
+Weights use only +, −, × and ÷ of IEEE doubles in a fixed order, which give the same result on every machine, and our
+own exponential function.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _MASK = 2**64 - 1
 
 class _Candidate(NamedTuple):
     hashed: int  # first 8 bytes of the node id
-    rarity: int  # 2^128 ÷ weight: a higher one gives higher scores
+    rarity: int  # 2^128 ÷ weight: a higher value gives higher scores
     node: NodeId
     zone: int
 
@@ -62,36 +63,42 @@ _Scored = tuple[int, NodeId, int]  # score, node and the number of its zone
 
 
 class _Plan(NamedTuple):
-    """Precomputed values of a layout."""
+    """The values that placement precomputes once for each layout."""
 
     candidates: tuple[_Candidate, ...]
     zones: int
-    first: frozenset[NodeId]  # the nodes of the kind that chooses first; empty if kinds do not matter
+    # The kind of nodes (vaults or full nodes) that chooses first; empty if kinds do not matter
+    first: frozenset[NodeId]
     quotas: tuple[int, int]  # the number of copies for that kind, and for the other
     vaults: frozenset[NodeId]
-    sizes: Mapping[NodeId, tuple[int, int]]  # the rarity of each node, and what it would be by its capacity alone
+    sizes: Mapping[NodeId, tuple[int, int]]  # each node's rarity, and its rarity by capacity alone
 
 
 def ranked(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...]:
-    """All storing nodes, in order of preference for this chunk. `copies`: how many it needs; 0: the setting.
+    """Return all storing nodes in order of preference for this chunk.
 
-    The first `layout.wanted_copies(copies)` should hold it; the others replace unreachable ones in this order. The
-    result depends only on the address, the wanted copies, and the ids, roles, zones and capacities of the storing
-    members.
+    `copies` is the chunk's target number of copies, or 0 for the cluster's setting. The first
+    `layout.target_copies(copies)` nodes should hold the chunk; the others stand in for unreachable holders, in this
+    order. The result depends only on the address, the number of copies, and the ids, roles, zones and capacities of the
+    storing members.
     """
     if not layout.guests:
         return _ranked(address, layout, copies)
-    there = _ranked(address, layout.without_guests, copies)
-    return *there, *(node for node in _ranked(address, layout, copies) if node in layout.guests)
+    always_on = _ranked(address, layout.without_guests, copies)
+    return *always_on, *(node for node in _ranked(address, layout, copies) if node in layout.guests)
 
 
 def _ranked(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
-    return _cut(address, layout) if copies not in (0, layout.copies) else _usual(address, layout)
+    return _prefix_order(address, layout) if copies not in (0, layout.copies) else _default_order(address, layout)
 
 
-def _cut(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
-    """The order that all numbers of copies cut, except the setting, whose holders are its first ones."""
-    plan, usual = _plan(layout), _usual(address, layout)
+def _prefix_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
+    """Return the node order for chunks whose number of copies differs from the cluster's setting.
+
+    The holders of n copies are its first n nodes. It begins with the holders for the setting, rearranged by zone and
+    capacity.
+    """
+    plan, usual = _plan(layout), _default_order(address, layout)
     placed = frozenset(usual[: layout.wanted_copies()])
     drawn = []
     for score, node, zone in _scored(address, plan):
@@ -111,13 +118,14 @@ def _cut(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
     return tuple(order)
 
 
-def _usual(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
+def _default_order(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
     plan = _plan(layout)
     order = _scored(address, plan)
     if plan.first:
         chosen, used = _by_kind(order, plan)
         rest = _spread([each for each in order if each[1] not in chosen], used)
-        rest.sort(key=lambda each: each[1] not in plan.vaults)  # another vault replaces a full one
+        # Prefer another vault as the stand-in for a vault whose disk is full
+        rest.sort(key=lambda each: each[1] not in plan.vaults)
         return *chosen, *(node for _, node, _ in rest)
     if plan.zones < len(order):
         order = _spread(order, [0] * plan.zones)
@@ -125,15 +133,15 @@ def _usual(address: bytes, layout: Layout) -> tuple[NodeId, ...]:
 
 
 def holders(address: bytes, layout: Layout, copies: int = 0) -> tuple[NodeId, ...]:
-    """The nodes that should hold the chunk: R of them, or all storing nodes when there are fewer.
+    """Return the nodes that should hold the chunk: R nodes, or all storing nodes if there are fewer.
 
-    `copies`: R for this chunk; 0: the setting. Nodes that come and go hold their share in addition.
+    `copies` is R for this chunk, or 0 for the cluster's setting. Intermittent nodes hold their share in addition.
     """
     usual = _holders(address, layout, copies)
     if not layout.guests:
         return usual
-    there = _holders(address, layout.without_guests, copies)
-    return *there, *(node for node in usual if node in layout.guests)
+    always_on = _holders(address, layout.without_guests, copies)
+    return *always_on, *(node for node in usual if node in layout.guests)
 
 
 def _holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
@@ -144,7 +152,10 @@ def _holders(address: bytes, layout: Layout, copies: int) -> tuple[NodeId, ...]:
 
 
 def _scored(address: bytes, plan: _Plan) -> list[_Scored]:
-    """All candidates, best first. Written as one loop, since it runs for each chunk and node."""
+    """Score all candidates for this chunk and return them best first.
+
+    The arithmetic is inlined because it runs for each chunk and node.
+    """
     seed = int.from_bytes(address[:8], "big")
     table = log2_table()
     scored = []
@@ -166,7 +177,7 @@ def _scored(address: bytes, plan: _Plan) -> list[_Scored]:
 
 
 def _spread(order: Sequence[_Scored], used: list[int]) -> list[_Scored]:
-    """The same nodes, least used zones first. `used` counts the uses of each zone and is updated."""
+    """Reorder nodes so that the least used zones come first. Updates `used`, which counts the uses of each zone."""
     rounds = []
     for place, (_, _, zone) in enumerate(order):
         rounds.append((used[zone], place))
@@ -176,7 +187,10 @@ def _spread(order: Sequence[_Scored], used: list[int]) -> list[_Scored]:
 
 
 def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[int]]:
-    """The holders, each the best node of its kind in the least used zones, and the use count of each zone."""
+    """Choose holders for the quotas of vaults and full nodes. Return them and the number of holders in each zone.
+
+    Each holder is the best remaining node of its kind in the least used zones.
+    """
     used = [0] * plan.zones
     chosen: list[NodeId] = []
     for quota, is_first in zip(plan.quotas, (True, False), strict=True):
@@ -196,17 +210,20 @@ def _by_kind(order: Sequence[_Scored], plan: _Plan) -> tuple[list[NodeId], list[
 @lru_cache(maxsize=16)
 def _plan(layout: Layout) -> _Plan:
     members = sorted(layout.storing(), key=lambda member: member.node)
-    places: dict[tuple[str, bytes], int] = {}  # of each zone, in the order of node ids
+    zone_numbers: dict[tuple[str, bytes], int] = {}  # number of each zone, assigned in the order of node ids
     for member in members:
-        places.setdefault(_zone_of(member), len(places))
+        zone_numbers.setdefault(_zone_of(member), len(zone_numbers))
     vaults = [member for member in members if member.role == "vault"]
     if not layout.vault_copies or not vaults or len(vaults) == len(members):
-        candidates = _candidates(members, places, layout.wanted_copies())
-        return _Plan(candidates, len(places), frozenset(), (0, 0), frozenset(), _sizes(members, candidates))
+        candidates = _candidates(members, zone_numbers, layout.wanted_copies())
+        return _Plan(candidates, len(zone_numbers), frozenset(), (0, 0), frozenset(), _sizes(members, candidates))
     full = [member for member in members if member.role != "vault"]
     on_vaults, on_full = layout.copies_by_kind()
-    candidates = (*_candidates(vaults, places, max(1, on_vaults)), *_candidates(full, places, max(1, on_full)))
-    # The kind with fewer zones to spare chooses first; otherwise the other one might take the only zones it could use.
+    candidates = (
+        *_candidates(vaults, zone_numbers, max(1, on_vaults)),
+        *_candidates(full, zone_numbers, max(1, on_full)),
+    )
+    # The kind with fewer zones to spare chooses first; otherwise the other kind might take the only zones it can use.
     kinds = [
         (len({*map(_zone_of, kind)}) - quota, quota, kind) for kind, quota in ((vaults, on_vaults), (full, on_full))
     ]
@@ -214,7 +231,7 @@ def _plan(layout: Layout) -> _Plan:
     named = frozenset(member.node for member in first)
     return _Plan(
         candidates,
-        len(places),
+        len(zone_numbers),
         named,
         (quota, other_quota),
         frozenset(each.node for each in vaults),
@@ -232,22 +249,22 @@ def _zone_of(member: Member) -> tuple[str, bytes]:
 
 
 def _candidates(
-    members: Sequence[Member], places: Mapping[tuple[str, bytes], int], copies: int
+    members: Sequence[Member], zone_numbers: Mapping[tuple[str, bytes], int], copies: int
 ) -> tuple[_Candidate, ...]:
-    """These members, with weights that distribute `copies` copies of each chunk among them."""
+    """Return these members as candidates, weighted to distribute `copies` copies of each chunk among them."""
     zones: dict[tuple[str, bytes], list[Member]] = {}
     for member in members:
         zones.setdefault(_zone_of(member), []).append(member)
     weights = _weights(list(zones.values()), copies)
     return tuple(
-        _Candidate(int.from_bytes(member.node.digest[:8], "big"), 2**128 // weight, member.node, places[zone])
+        _Candidate(int.from_bytes(member.node.digest[:8], "big"), 2**128 // weight, member.node, zone_numbers[zone])
         for (zone, inside), of_zone in zip(zones.items(), weights, strict=True)
         for member, weight in zip(inside, of_zone, strict=True)
     )
 
 
 def _weights(zones: list[list[Member]], copies: int) -> list[list[int]]:
-    """The weight of each member of each zone, at least 1."""
+    """Return the placement weight (at least 1) of each member of each zone."""
     if len(zones) >= copies:
         of_zones = _draw([sum(map(_size, members)) for members in zones], copies)
         return [
@@ -262,19 +279,25 @@ def _weights(zones: list[list[Member]], copies: int) -> list[list[int]]:
 
 
 def _draw(sizes: list[int], draws: int) -> list[int]:
-    """Weights for `draws` draws among these sizes. A node that must always be drawn weighs 2^32 times as much."""
+    """Return integer weights for drawing `draws` nodes or zones with these capacities.
+
+    An item that must always be drawn gets 2^32 times the largest other weight.
+    """
     weights = draw_weights(achievable_shares(sizes, draws), draws)
     return [2**64 if weight is None else max(1, int(weight * 2**32)) for weight in weights]
 
 
 def _size(member: Member) -> int:
-    """The capacity in MiB, so that small differences do not move chunks."""
+    """Return the member's capacity in whole MiB, so that tiny differences do not move chunks."""
     return max(1, member.capacity // MIB)
 
 
 @cache
 def log2_table() -> tuple[int, ...]:
-    """log2(1 + i/1024) for i = 0 … 1024, with _LOG_BITS fractional bits, rounded down. Bit by bit: x² ≥ 2 gives a 1."""
+    """Return log2(1 + i/1024) for i = 0 … 1024 as fixed-point integers with _LOG_BITS fractional bits, rounded down.
+
+    Each value is computed bit by bit through repeated squaring: the next bit is 1 if x² ≥ 2.
+    """
     precision = 96
     table = []
     for i in range(_LOG_STEPS):
@@ -295,19 +318,19 @@ def log2_table() -> tuple[int, ...]:
 #
 # The first R nodes of a weighted rendezvous order are R draws without replacement. Using the shares as weights would
 # give large nodes too little, since a drawn node cannot be drawn again. The weights are therefore found by iteration:
-# each step multiplies a weight by wanted ÷ given probability. The probabilities are integrated over the time at which a
-# node's turn comes (see Hájek, "Sampling from a finite population", 1981).
+# each step multiplies a weight by target ÷ actual probability. The probabilities are integrated over the time at which
+# a node's turn comes (see Hájek, "Sampling from a finite population", 1981).
 _STEPS = 50  # at most; 20 were enough for the most unequal capacities tried
-_CLOSE = 1e-3  # far below the sampling noise of any real number of chunks
+_TOLERANCE = 1e-3  # relative tolerance; far below the sampling noise of any real number of chunks
 _POINTS = 48
 _HALVINGS = 10
 _NEGLIGIBLE = 60.0  # e^-60 is treated as 0
 
 
 def achievable_shares(capacities: Sequence[int], copies: int) -> list[float]:
-    """The share of chunks, 0 … 1, that each node should hold. They add up to `copies`, or are all 1 with fewer nodes.
+    """Return the fraction of all chunks (0 to 1) that each node should hold.
 
-    `capacities` are positive, in any unit.
+    The fractions add up to `copies`, or are all 1 if there are fewer nodes. `capacities` are positive, in any unit.
     """
     shares = [0.0] * len(capacities)
     order = sorted(range(len(capacities)), key=lambda place: (-capacities[place], place))
@@ -324,9 +347,9 @@ def achievable_shares(capacities: Sequence[int], copies: int) -> list[float]:
 
 
 def draw_weights(shares: Sequence[float], copies: int) -> list[float | None]:
-    """Weights, at most 1, with which the first `copies` draws contain each node with the probability of its share.
+    """Return weights (at most 1) such that each node is among the first `copies` draws with probability `shares[i]`.
 
-    None for a node with share 1. `shares` are the `achievable_shares` for the same number of copies.
+    The weight is None for a node whose share is 1. `shares` must be the `achievable_shares` for the same `copies`.
     """
     always = [share >= 1.0 for share in shares]
     draws = copies - sum(always)
@@ -341,8 +364,8 @@ def _solve(wanted: Sequence[float], draws: int) -> list[float]:
     weights = list(wanted)
     if draws > 1 and max(wanted) > min(wanted):  # one draw, or equal shares: the shares are the weights
         for _ in range(_STEPS):
-            chances = _chances(weights, draws)
-            if all(abs(chance - want) <= _CLOSE * want for chance, want in zip(chances, wanted, strict=True)):
+            chances = _probabilities(weights, draws)
+            if all(abs(chance - want) <= _TOLERANCE * want for chance, want in zip(chances, wanted, strict=True)):
                 break
             weights = [weight * want / chance for weight, want, chance in zip(weights, wanted, chances, strict=True)]
             largest = max(weights)
@@ -351,10 +374,11 @@ def _solve(wanted: Sequence[float], draws: int) -> list[float]:
     return [weight / largest for weight in weights]
 
 
-def _chances(weights: Sequence[float], draws: int) -> list[float]:
-    """The probability of each node to be among the first `draws` of exponential arrival times with these rates.
+def _probabilities(weights: Sequence[float], draws: int) -> list[float]:
+    """Return each node's probability of being among the first `draws` arrivals, with exponential rates `weights`.
 
-    This is the integral over time t of: the node arrives at t, and fewer than `draws` others have arrived before.
+    This is the integral over time t of the probability that the node arrives at t and fewer than `draws` others have
+    arrived before.
     """
     scale = draws / sum(weights)
     chances = [0.0] * len(weights)
@@ -375,7 +399,7 @@ def _chances(weights: Sequence[float], draws: int) -> list[float]:
 
 
 def _arrivals_before(waits: Sequence[float], draws: int) -> list[list[float]]:
-    """For each position, the probabilities that exactly 0 … draws-1 of the nodes before it have arrived."""
+    """Return, for each position, the probabilities that exactly 0 … draws-1 of the nodes before it have arrived."""
     counts = [1.0] + [0.0] * (draws - 1)
     rows = []
     for wait in waits:
@@ -386,7 +410,10 @@ def _arrivals_before(waits: Sequence[float], draws: int) -> list[list[float]]:
 
 
 def _exp_minus(x: float) -> float:
-    """e^-x for x >= 0: a short series for x / 2^n, squared n times. Relative error below 1e-5 where it matters."""
+    """Compute e^-x for x >= 0 identically on every machine: a short series for x / 2^n, squared n times.
+
+    The relative error is below 1e-5 where it matters.
+    """
     if x > _NEGLIGIBLE:
         return 0.0
     y = x / (1 << _HALVINGS)

@@ -1,4 +1,4 @@
-"""Durations and sizes as users write them."""
+"""Parse durations and sizes as users write them, such as "1h30m" or "500G"."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _DURATION = r"(?:([0-9]+)w)?(?:([0-9]+)d)?(?:([0-9]+)h)?(?:([0-9]+)m)?(?:([0-9]+
 
 
 def parse_duration(text: str) -> float:
-    """The seconds of "90s", "30m", "1h", "7d", "2w" or "1h30m". InvalidInput, also for zero."""
+    """Parse a duration such as "90s", "7d", "2w" or "1h30m" into seconds. Raises InvalidInput if it is invalid or 0."""
     match = re.fullmatch(_DURATION, text)
     weeks, days, hours, minutes, seconds = (int(part or 0) for part in match.groups()) if match else (0, 0, 0, 0, 0)
     total = (((weeks * 7 + days) * 24 + hours) * 60 + minutes) * 60 + seconds
@@ -24,11 +24,14 @@ def parse_duration(text: str) -> float:
 
 
 def parse_size(text: str) -> int:
-    """The bytes of "500G", "1.5TiB", "750GB" or "4096". K and KiB are powers of 1024, KB of 1000. InvalidInput."""
+    """Parse a size such as "500G", "1.5TiB", "750GB" or "4096" into bytes. Raises InvalidInput if it is invalid.
+
+    K and KiB are powers of 1024, KB is a power of 1000.
+    """
     match = re.fullmatch(_SIZE, text)
     unit = match and _UNITS.get(match[2].upper())
     if not match or unit is None:
         raise InvalidInput(f"invalid size {text!r}: write for example 500G, 1.5TiB or 750GB")
     whole, _, fraction = match[1].partition(".")
-    # With integers, because 1.1TiB is not exact as a float.
+    # Integer arithmetic, because 1.1TiB is not exact as a float.
     return int(whole) * unit + (int(fraction) * unit // 10 ** len(fraction) if fraction else 0)

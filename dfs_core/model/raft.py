@@ -1,80 +1,83 @@
-"""Raft without I/O: messages and ticks go in; messages, entries to write and entries to apply come out.
+"""The Raft state machine, without I/O: messages and ticks go in; messages, entries to write and to apply come out.
 
-**How it works.** Raft (Ongaro's thesis) keeps one log equal on all members. Time is divided into terms with at most one
+**How it works.** Raft (Ongaro's thesis) replicates one log to all members. Time is divided into terms with at most one
 leader each. The leader appends entries, followers copy them, and an entry is committed once a majority of the voters
-has it on disk. This implementation includes pre-vote, check-quorum, read index, leadership transfer, learners and
+has it on disk. This implementation includes pre-vote, check-quorum, ReadIndex, leadership transfer, learners and
 single-server changes.
 
 Safety:
 
-- A node votes once in a term. The vote is on disk before it is sent; a candidate's own vote counts only then
-  (`_request_vote`, `persisted`).
-- A node votes only for a log that is at least as complete as its own: last term first, then length (`_log_is_enough`).
-- An entry is accepted only after the entry that precedes it at the leader; conflicting entries are removed (`_fits`,
-  `_take_entries`).
-- A leader counts copies only of entries of its own term; this commits older ones, too (figure 8 of the paper). Its own
-  copy counts once it is on disk, which may be later than at a follower (`_commit`).
-- A configuration is in force as soon as it is appended, and is withdrawn if its entry is removed. Voters change one at
-  a time, only after the last change is committed and the leader has committed an entry of its own term (Ongaro's
+- A node votes once per term. The vote is on disk before it is sent, and a candidate's own vote counts only once it is
+  on disk (`_request_vote`, `persisted`).
+- A node votes only for a log that is at least as up to date as its own: last term first, then length
+  (`_log_is_enough`).
+- A follower accepts an entry only if it has the leader's preceding entry, and removes conflicting entries
+  (`_previous_matches`, `_take_entries`).
+- A leader counts copies only of entries of its own term; this commits older entries, too (figure 8 of the paper). Its
+  own copy counts once it is on disk, which may be later than on a follower (`_commit`).
+- A configuration takes effect as soon as it is appended, and is rolled back if its entry is removed. Voters change one
+  at a time, only after the last change is committed and the leader has committed an entry of its own term (Ongaro's
   correction of 2015: otherwise two leaders could each get a majority). Learners do not vote, so they may change at any
-  time. A leader that removed itself leads, without counting itself, until the change is committed.
-- A node whose log was damaged may lack entries that it has acknowledged. It goes on in a new term, in which it has
-  never answered anybody (`_meet`). Until its log has an entry of this term or a later one (`is_whole`), it votes only
-  for a log that is at least as complete as those of all other voters, and stands only with such a log (`_may_lead`).
-- A read is served at the commit index of the time when it was requested or later, after a majority has answered a
-  heartbeat round that began after the request, or has said after the request that it is in the leader's term
+  time. A leader that removed itself keeps leading, without counting itself, until the change is committed.
+- A node whose log was damaged may lack entries that it has acknowledged. It continues in a new term, in which it has
+  never responded to any node (`_skip_term`). Until its log has an entry of this term or a later one (`is_whole`), it
+  votes only for a log that is at least as up to date as the logs of all other voters, and campaigns only if its own log
+  is (`_may_lead`).
+- A read is served at or after the commit index of the time when it was requested. First, a majority must either respond
+  to a heartbeat round that began after the request, or report after the request that it is in the leader's term
   (`read_index_if`). This does not rely on clocks.
 
 Liveness:
 
-- A node first asks whether it would win an election (pre-vote), so a node that was cut off does not return with a high
-  term.
-- A node that has heard a leader within the shortest election timeout does not vote, unless the leader asked for a
-  transfer.
-- A leader that has not heard a majority for the longest election timeout steps down.
-- All these times grow with the measured round trips (`delay_s`), up to SLOWER_MAX times: on a busy line, a late
-  heartbeat is no failure. The nodes need not agree on them.
-- Learners and nodes outside the configuration never campaign. A voter that is being removed does until its removal is
-  committed, since the others may need its entries.
-- A node answers vote requests even if its own configuration does not list it as a voter: the candidate's log may be
-  newer.
+- A node first checks whether it would win an election (pre-vote), so a node that was partitioned does not return with a
+  high term.
+- A node that has received a message from a leader within the shortest election timeout does not vote, unless the leader
+  requested a leadership transfer.
+- A leader steps down if no majority has responded for the longest election timeout.
+- All these timeouts grow with the measured round trips (`delay_s`), by a factor of up to TIMEOUT_FACTOR_MAX: on a busy
+  network, a late heartbeat is not a failure. The nodes need not agree on the timeouts.
+- Learners and nodes outside the configuration never campaign. A voter that is being removed does campaign until its
+  removal is committed, since the others may need its entries.
+- A node responds to vote requests even if its own configuration does not list it as a voter, since the candidate's log
+  may be newer.
 
 **What the caller must do.** The core never blocks and is not thread-safe: call it from one event loop. `receive`,
-`tick`, `propose` and the others only change its state; all resulting work comes from `ready()`. The main loop, once for
-each event:
+`tick`, `propose` and the other methods only change its state; all resulting work comes from `ready()`. The main loop
+does this for each event:
 
     ready = raft.ready()                       # until it is empty
     send ready.messages_now                    # before or during the write; loss and order do not matter
     install ready.snapshot                     # before the rest: the catalog, then the start of the log on disk
-    write ready.hard_state and ready.entries   # one transaction, synced; entries replace all at and after the first
+    write ready.hard_state and ready.entries   # one fsynced transaction; entries replace all at and after the first
     raft.persisted(ready, now)                 # even if there was nothing to write
     send ready.messages_after                  # never before this Ready and all earlier ones are on disk
     apply ready.committed                      # in order; each entry is returned exactly once
-    answer ready.reads (once applied up to .index), fail ready.reads_failed, note .leadership and .configuration
+    serve ready.reads (once applied up to .index), fail ready.reads_failed, note .leadership and .configuration
     for each ready.fetch: read from disk, then raft.entries_read(fetch, entries, now)
 
 - Call `persisted` once for each non-empty Ready, in order. The leader's own copy and a candidate's own vote count only
-  from then on, so without it no leader is ever elected.
-- Events may arrive while a write is in progress. Pass them in: they end up in the next Ready, and many proposals share
-  a transaction. Several Readys may be in progress if they are written and reported in order.
-- Entries in `committed` are on this node's disk, so the applied state is never ahead of its own log. Set
-  `LogStart.applied` at the next start to the index that was really applied.
+  from then on, so without this call no leader is ever elected.
+- Events may arrive while a write is in progress. Pass them in: they end up in the next Ready, so that many proposals
+  share a transaction. Several Readys may be in progress if they are written and reported in order.
+- Entries in `committed` are on this node's disk, so the applied state is never ahead of the node's log. At the next
+  start, set `LogStart.applied` to the index that was really applied.
 - `committed` includes CONFIGURATION and NOOP entries, so that applied indexes have no gaps.
-- A proposal succeeded if the entry at its index is applied with the term in which it was proposed; with another term it
-  was lost. A change of leadership decides neither. Use a deadline, since the outcome may stay unknown.
+- A proposal succeeded if the entry at its index is applied with the term in which it was proposed, and was lost if that
+  entry has another term. A change of leadership alone implies neither. Use a deadline, since the outcome may stay
+  unknown.
 - Call `tick` no later than `next_deadline()`. Both use seconds of one monotonic clock.
-- Lost messages need no error report. Drop what cannot be sent, and never queue without limit.
-- At the start, pass the hard state, `LogStart`, and all configurations in the log from the newest applied one on. The
-  node that creates a cluster starts as the only voter at index 0; one that joins starts with an empty configuration.
-- An exception other than DfsError means that an invariant is broken, by a bug or a restored disk: stop the node.
+- Lost messages need not be reported. Drop messages that cannot be sent, and never queue them without limit.
+- At startup, pass the hard state, `LogStart`, and all configurations in the log from the newest applied one on. The
+  node that creates a cluster starts as the only voter at index 0; a joining node starts with an empty configuration.
+- An exception other than DfsError means that a bug or a restored disk has broken an invariant: stop the node.
 
-Memory holds the newest entries up to a limit, and for the whole log only the start of each term. Older entries, for
-slow followers or for applying after a restart, are requested through `Ready.fetch`.
+Memory holds the newest entries up to a limit, and the first index of each term for the whole log. Older entries, which
+slow followers need or which must be applied after a restart, are requested through `Ready.fetch`.
 
 **Compaction.** `compact(index)` discards the start of the log once its effects are on disk elsewhere; the caller then
 deletes it from disk. A follower that needs discarded entries gets InstallSnapshot, and its core returns
 `Ready.snapshot_wanted`. The caller downloads the snapshot in the background and calls `install_snapshot(place)`; the
-next Ready then says to install it. The leader is informed only after that.
+next Ready then contains the snapshot to install. The leader is notified only after that.
 """
 
 from __future__ import annotations
@@ -119,12 +122,12 @@ from dfs_core.model.raft_types import (
 )
 
 _NOTHING = Ready(0)
-_TRIPS = 3  # slow round trips that fit into the shortest election timeout
-SLOWER_MAX = 4  # by how much election timeouts grow at most: a leader that died must be replaced while stores wait
+_ROUND_TRIPS = 3  # slow round trips that fit into the shortest election timeout
+SLOWER_MAX = 4  # limit for stretching election timeouts: a dead leader must be replaced before uploads time out
 
 
 class Raft:
-    """One member of the log. The module docstring says what the caller must do."""
+    """The Raft state machine of one member. See the module docstring for how the caller must drive it."""
 
     def __init__(
         self,
@@ -141,14 +144,15 @@ class Raft:
     ) -> None:
         """Start as a follower.
 
-        `configurations` are (index, configuration), ascending: the first is in force at `log.applied` or before (index
-        0 for the founding one), then every CONFIGURATION entry after it, committed or not.
+        `configurations` are (index, configuration) pairs in ascending order. The first is in effect at `log.applied` or
+        before (index 0 for the cluster's initial configuration), followed by every later CONFIGURATION entry, committed
+        or not.
 
-        `delay_s(node)` is what a slow round trip to another node takes at present. It may be wrong: only the time of
-        elections depends on it.
+        `delay_s(node)` returns the current duration of a slow round trip to another node. It may be wrong, since only
+        the timing of elections depends on it.
 
-        `chain(nodes)`: which of these members, that get the same large message, pass it on to each other, in this
-        order. It may be wrong, too: what does not arrive is sent again.
+        `chain(nodes)` is given the members that need the same large message, and returns those that should forward it
+        to each other, in order. It may be wrong, too, since messages that do not arrive are sent again.
         """
         self.node = node
         self._hard_state = hard_state
@@ -156,18 +160,18 @@ class Raft:
         self._membership = Membership(configurations)
         self._random = random
         self._settings, self._delay_s, self._chain = settings, delay_s, chain
-        self._commit_index = self._handed_index = log.applied
+        self._commit_index = self._delivered_index = log.applied
         members = self._membership.current.members
-        self._heard = LogsHeard(node, log.voters_before, members, now, settings.election_timeout_s_max)
-        self._heard.hear_voters(*self._committed_voters())
+        self._log_ends = LogsHeard(node, log.voters_before, members, now, settings.election_timeout_s_max)
+        self._log_ends.hear_voters(*self._committed_voters())
         self._role = Role.FOLLOWER
         self._leader: bytes | None = None
         self._lead: LeaderState | None = None
-        self._leader_heard_at = now
+        self._leader_seen_at = now
         self._election_at = now
-        if self._membership.current.voters != (node,):  # a single voter starts its election at once
+        if self._membership.current.voters != (node,):  # a single voter starts its election immediately
             self._reset_election_timer(now)
-        self._votes: set[bytes] = set()  # only counted, never walked
+        self._votes: set[bytes] = set()  # never iterated, so its order cannot affect a simulation
         self._apply_fetch: Fetch | None = None
         self._apply_fetched: Sequence[LogEntry] = ()
         # For the next Ready:
@@ -186,11 +190,11 @@ class Raft:
         self._last_configuration = self._membership.current
         self._unreported: deque[int] = deque()  # numbers of Readys that `persisted` was not called for
 
-    # -- facts
+    # -- state
 
     @property
     def term(self) -> int:
-        """The highest term seen; it may not be on disk yet."""
+        """The highest term that this node has seen. It may not be on disk yet."""
         return self._hard_state.term
 
     @property
@@ -200,7 +204,7 @@ class Raft:
 
     @property
     def leader(self) -> bytes | None:
-        """The known leader of this term, which may be this node."""
+        """The leader of the current term, which may be this node, or None if it is unknown."""
         return self._leader
 
     @property
@@ -210,67 +214,72 @@ class Raft:
 
     @property
     def first_index(self) -> int:
-        """The first entry of this node's log; older ones were compacted."""
+        """The index of the first entry in this node's log. Older entries were compacted."""
         return self._log.first_index
 
     @property
     def last_index(self) -> int:
-        """The last entry of this node's log; it may not be on disk yet."""
+        """The index of the last entry in this node's log. It may not be on disk yet."""
         return self._log.last_index
 
     @property
     def durable_index(self) -> int:
-        """The newest entry of this node's log that is on disk, with all before it."""
+        """The index up to which this node's log is on disk."""
         return self._log.durable_index
 
     @property
     def configuration(self) -> Configuration:
-        """The newest configuration in the log, committed or not: it is in force."""
+        """The configuration in effect: the newest one in the log, committed or not."""
         return self._membership.current
 
     @property
     def is_whole(self) -> bool:
-        """Whether this node has all entries that it ever acknowledged. Otherwise it must not help to elect a leader."""
+        """Whether this node's log has every entry that it ever acknowledged. If not, its voting is restricted."""
         return self._log.last_term >= self._hard_state.whole_from
 
     @property
     def told_term(self) -> int:
-        """The term, for a leader that asks (`read_index_if`). 0: this node may have voted in one that it has lost."""
+        """The term to report to a leader that confirms reads (`read_index_if`).
+
+        It is 0 if this node lost log entries, since it may then have forgotten a vote in a later term.
+        """
         return self.term if self.is_whole else 0
 
     @property
     def awaited(self) -> list[bytes]:
-        """The voters that must be heard before this node, which lost entries, may help to elect a leader."""
-        return [] if self.is_whole else self._heard.missing()
+        """The voters that must report their log end before this node, after losing entries, may vote again."""
+        return [] if self.is_whole else self._log_ends.missing()
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index` in this node's log; None if there is none."""
+        """Return the term of the entry at `index`, or None if this node's log has no such entry."""
         return self._log.term(index)
 
     def configuration_at(self, index: int) -> tuple[int, Configuration] | None:
-        """The configuration in force at `index`, and the index of its entry. None: it is not known any more."""
+        """Return the index and content of the configuration in effect at `index`, or None if it was compacted."""
         return self._membership.at(index)
 
     def possible_voters(self) -> set[bytes]:
-        """The voters, and those of configurations that may be in force again if the newest one is not committed."""
+        """Return the current voters, plus the voters that return if uncommitted configurations are rolled back."""
         return self._membership.possible_voters(self._commit_index)
 
     def progress(self) -> list[FollowerProgress]:
-        """The progress of the other members, sorted by node; empty unless this node leads."""
+        """Return the replication progress of the other members, sorted by node. Empty unless this node leads."""
         return self._lead.progress() if self._lead else []
 
     def next_deadline(self) -> float:
-        """The time by which `tick` must be called."""
+        """Return the time by which `tick` must be called."""
         return self._lead.heartbeat_at if self._lead else self._election_at
 
     # -- events
 
     def receive(self, sender: bytes, message: RaftMessage, now: float) -> None:
-        """Process a message from `sender`. RemoteProtocolError: it is invalid, and nothing was changed."""
+        """Process a message from `sender`. Raises RemoteProtocolError if it is invalid; nothing is changed then."""
         if message.term > (self.term + TERM_JUMP_MAX if self.term else TERM_MAX):
-            raise RemoteProtocolError(f"term {message.term} cannot follow term {self.term}: its log is damaged")
-        if not self.is_whole and self._heard.is_first_of(sender):
-            self._meet(message.term, now)
+            raise RemoteProtocolError(
+                f"term {message.term} cannot follow term {self.term}: the sender's log is damaged"
+            )
+        if not self.is_whole and self._log_ends.is_first_of(sender):
+            self._skip_term(message.term, now)
         if isinstance(message, AppendEntries):
             self._append_entries(sender, message, now)
         elif isinstance(message, AppendAnswer):
@@ -285,10 +294,11 @@ class Raft:
             self._timeout_now(sender, message, now)
 
     def without_entries(self, message: RaftMessage) -> RaftMessage:
-        """What to receive instead of `message` while there is no room for entries: this node then still follows.
+        """Return a heartbeat to process in place of `message` while this node has no space for new entries.
 
-        Its answer confirms what is committed, which both logs have. The leader sends one window of entries at most, and
-        learns of the missing ones from the first message that is received as it is.
+        The node thus keeps following the leader. Its response acknowledges only committed entries, which both logs
+        have. The leader sends at most one window of entries, and finds out that they are missing from the first message
+        that is processed unchanged. Messages other than AppendEntries are returned as they are.
         """
         if not isinstance(message, AppendEntries):
             return message
@@ -297,13 +307,13 @@ class Raft:
         return AppendEntries(message.term, index, self._log.term(index) or 0, known, [], message.round)
 
     def tick(self, now: float) -> None:
-        """Campaign, send heartbeats or step down, if it is time. Calling early or often does no harm."""
+        """Campaign, send heartbeats or step down if a timer has expired. Calling it early or often does no harm."""
         if self._lead is not None:
             if now >= self._lead.heartbeat_at:
                 self._heartbeat(self._lead, now)
         elif now >= self._election_at:
-            if self._leader_is_alive(now):  # the line has become slower since the last heartbeat
-                self._reset_election_timer(self._leader_heard_at)
+            if self._leader_is_alive(now):  # round trips have become slower since the last heartbeat
+                self._reset_election_timer(self._leader_seen_at)
                 return
             self._leader = None
             self._role = Role.FOLLOWER
@@ -311,12 +321,13 @@ class Raft:
             if self._may_campaign():
                 self._campaign(Role.PRE_CANDIDATE, now)
             elif not self.is_whole:
-                self._ask_where_logs_end(now)
+                self._query_log_ends(now)
 
     def propose(self, data: bytes, now: float) -> int:
         """Append a command and return its index, which identifies the proposal together with `term`.
 
-        NotLeader: nothing was appended. The exception names the leader if it is known and no transfer is under way.
+        Raises NotLeader, without appending, if this node is not the leader or is transferring leadership. The exception
+        names the leader if it is known and no transfer is under way.
         """
         lead = self._leading()
         if lead.transfer_to is not None:
@@ -324,11 +335,12 @@ class Raft:
         return self._append_own(COMMAND, data)
 
     def change_configuration(self, configuration: Configuration, now: float) -> int:
-        """Append a new configuration and return its index; it is in force at once.
+        """Append a new configuration, which takes effect immediately, and return its index.
 
-        The current configuration is not appended again. NotLeader: as for `propose`. InvalidInput: more than one voter
-        would change, or none would be left. Refused("not_settled"): this leader has not committed an entry of its own
-        term yet, or the last change of voters is not committed; try again soon. This does not affect learners.
+        The current configuration is not appended again. Raises NotLeader like `propose`, and InvalidInput if more than
+        one voter would change or none would be left. Raises Refused("not_settled") if the voters would change before
+        this leader has committed both an entry of its own term and the last change of voters; try again soon. Learners
+        can change at any time.
         """
         lead = self._leading()
         if lead.transfer_to is not None:
@@ -347,15 +359,17 @@ class Raft:
     def request_read(self, context: int, now: float) -> None:
         """Request a read index. `context` is returned in `Ready.reads`, or in `reads_failed` if leadership is lost.
 
-        NotLeader: ask the leader. A new leader answers only after it has committed the first entry of its term.
+        A new leader confirms reads only after it has committed the first entry of its term. Raises NotLeader if this
+        node is not the leader.
         """
         self._leading().reads.ask(context)
 
     def read_index_if(self, agree: AbstractSet[bytes], term: int) -> int | None:
-        """The read index, if the voters that `agree` make a majority with this node. None: `request_read` can tell.
+        """Return the read index without a heartbeat round, if the voters in `agree` form a majority with this node.
 
-        They said so after the reads were requested: each was in `term` (`told_term`), in which this node leads, so none
-        of them has helped to elect a newer leader.
+        Each voter in `agree` must have reported `term` (`reported_term`) after the reads were requested. If this node
+        leads in that term, none of them has helped to elect a newer leader. Returns None if leadership is not confirmed
+        in this way; use `request_read` then.
         """
         if self._lead is None or term != self.term or self._commit_index < self._lead.first_index:
             return None
@@ -363,47 +377,49 @@ class Raft:
         return self._commit_index if leads else None
 
     def transfer_leadership(self, to: bytes | None, now: float) -> None:
-        """Transfer leadership to voter `to` (None: the one with the longest log). Proposals are refused meanwhile.
+        """Transfer leadership to voter `to`, or to the voter with the longest log if `to` is None.
 
-        The transfer is given up after the longest election timeout. A second call replaces the target. NotLeader.
-        InvalidInput: `to` is not another voter.
+        Proposals are refused during the transfer, which is abandoned after the longest election timeout. A second call
+        replaces the target. Raises NotLeader if this node is not the leader, and InvalidInput if the target is not
+        another voter.
         """
         lead = self._leading()
         target = lead.fullest_voter() if to is None else to
         if target is None or target == self.node or target not in self._membership.current.voters:
-            raise InvalidInput("leadership can only go to another voter")
+            raise InvalidInput("leadership can only be transferred to another voter")
         lead.transfer_to = target
-        lead.transfer_until = now + self._settings.election_timeout_s_max * self._slower()
-        self._hand_over(lead)
+        lead.transfer_until = now + self._settings.election_timeout_s_max * self._timeout_factor()
+        self._continue_transfer(lead)
 
     def compact(self, index: int) -> None:
         """Discard the log up to `index`. The applied state up to there must be on disk. Idempotent.
 
-        ValueError: `index` was not returned for applying, or is not on disk.
+        Raises ValueError if the entry at `index` has not been returned for applying, or is not on disk.
         """
         if index < self._log.first_index:
             return
-        if index > min(self._handed_index, self._log.durable_index):
-            raise ValueError(f"entry {index} is not applied yet, so it cannot be cut off")
+        if index > min(self._delivered_index, self._log.durable_index):
+            raise ValueError(f"entry {index} is not applied yet, so it cannot be compacted")
         self._membership.compact(index)
         self._log.compact(index)
 
     def learn_committed(self, index: int, term: int) -> None:
-        """The entry at `index`, of this term, is committed, as another member knows that has applied it."""
+        """Advance the commit index to an entry that another member has applied, if this log has it with this `term`."""
         if self._log.term(index) == term:
             self._commit_index = max(self._commit_index, index)
 
     def install_snapshot(self, place: SnapshotPlace, now: float) -> bool:
-        """Start the log after a snapshot that was downloaded completely. False: it is not newer; nothing was changed.
+        """Restart the log after a completely downloaded snapshot.
 
-        The caller must install it when the next Ready says so (`Ready.snapshot`), not before.
+        Returns False, and changes nothing, if the snapshot is not newer than the commit index or this node is the
+        leader. The caller must install the snapshot when the next Ready contains it (`Ready.snapshot`), not before.
         """
         if place.index <= self._commit_index or self._lead is not None:
             return False
         keeps = self._log.install(place.index, place.term)
         base = (place.configuration_index, place.configuration)
         self._membership.install(place.index, base, keep=keeps)
-        self._commit_index = self._handed_index = place.index
+        self._commit_index = self._delivered_index = place.index
         self._apply_fetch, self._apply_fetched = None, ()
         self._snapshot = self._installing = replace(place, keeps_tail=keeps)
         if self._leader is not None:
@@ -413,10 +429,13 @@ class Raft:
     # -- output and its completion
 
     def ready(self) -> Ready:
-        """The work to do now, returned only once. Falsy if there is none."""
+        """Return the work that the caller must do now.
+
+        Each item is returned only once. The result is falsy if there is no work.
+        """
         fetches: list[Fetch] = []
         if self._lead is not None:
-            messages, fetches = self._lead.collect(self._commit_index, self._slower())
+            messages, fetches = self._lead.collect(self._commit_index, self._timeout_factor())
             self._messages_now += messages
             self._confirm_reads(self._lead)
         committed = self._take_committed(fetches)
@@ -464,7 +483,7 @@ class Raft:
         return ready
 
     def persisted(self, ready: Ready, now: float) -> None:
-        """`ready` is on disk. ValueError: a non-empty Ready was reported out of order."""
+        """Report that the writes of `ready` are on disk. Raises ValueError if Readys are reported out of order."""
         if not self._unreported or self._unreported[0] != ready.number:
             raise ValueError(f"ready {ready.number} was reported out of order")
         self._unreported.popleft()
@@ -479,7 +498,10 @@ class Raft:
             self._commit(self._lead, now)
 
     def entries_read(self, fetch: Fetch, entries: Sequence[LogEntry], now: float) -> None:
-        """Answer a `Ready.fetch`. Entries that were replaced meanwhile are ignored, and fetched again if needed."""
+        """Deliver the entries read for a `Ready.fetch`.
+
+        Entries that were replaced during the read are ignored, and fetched again if needed.
+        """
         fits = bool(entries) and entries[0].index == fetch.low and self._log.holds(entries)
         wanted = tuple(entries) if fits else ()
         if fetch.node is None:
@@ -498,20 +520,20 @@ class Raft:
     def _reset_election_timer(self, now: float) -> None:
         spread = self._settings
         timeout_s = self._random.uniform(spread.election_timeout_s_min, spread.election_timeout_s_max)
-        self._election_at = now + timeout_s * self._slower() + spread.election_delay_s
+        self._election_at = now + timeout_s * self._timeout_factor() + spread.election_delay_s
 
-    def _slower(self) -> float:
-        """By how much the line to the leader, or to a majority of the voters, makes timeouts longer."""
+    def _timeout_factor(self) -> float:
+        """Return the factor by which timeouts grow, given the latency to the leader or to a majority of the voters."""
         if self._lead is None and self._leader is not None:
             slow_s = self._delay_s(self._leader)
         else:
             voters = self._membership.current.voters
             delays = sorted(self._delay_s(voter) if voter != self.node else 0.0 for voter in voters)
             slow_s = delays[len(delays) // 2] if delays else 0.0
-        return min(max(1.0, _TRIPS * slow_s / self._settings.election_timeout_s_min), SLOWER_MAX)
+        return min(max(1.0, _ROUND_TRIPS * slow_s / self._settings.election_timeout_s_min), SLOWER_MAX)
 
     def _campaign(self, role: Role, now: float, *, transfer: bool = False) -> None:
-        """Ask all voters: as PRE_CANDIDATE whether they would vote for this node, as CANDIDATE for their votes."""
+        """Send RequestVote to all voters: a pre-vote if `role` is PRE_CANDIDATE, a real vote if it is CANDIDATE."""
         self._role, self._leader, self._votes = role, None, set()
         if role is Role.CANDIDATE:
             self._hard_state = replace(self._hard_state, term=self.term + 1, vote=self.node)
@@ -520,8 +542,8 @@ class Raft:
         term = self.term + 1 if pre_vote else self.term
         request = RequestVote(term, self._log.last_index, self._log.last_term, pre_vote, transfer)
         # If this node lost its own vote in a crash, it could vote again in the same term. So the request waits until
-        # the vote is on disk, and the vote counts from `persisted` on. A pre-vote tells `_hear_log` the term that this
-        # node has reached, which must be on disk, too.
+        # the vote is on disk, and the vote counts from `persisted` on. A pre-vote reveals this node's term to the
+        # receiver's `_record_log_end`, so that term must be on disk, too.
         self._messages_after += [
             Envelope(voter, request) for voter in self._membership.current.voters if voter != self.node
         ]
@@ -543,7 +565,7 @@ class Raft:
             return
         if not request.transfer and self._leader_is_alive(now):
             return
-        self._hear_log(sender, request.term - request.pre_vote, request.last_term, request.last_index)
+        self._record_log_end(sender, request.term - request.pre_vote, request.last_term, request.last_index)
         grant = self._log_is_enough(request) and self._may_lead((request.last_term, request.last_index))
         if request.pre_vote:
             grant = grant and request.term > self.term
@@ -566,45 +588,54 @@ class Raft:
         return (request.last_term, request.last_index) >= (self._log.last_term, self._log.last_index)
 
     def _committed_voters(self) -> tuple[int, set[bytes]]:
-        """The index of the last configuration that is committed; the voters of it and of all newer ones."""
+        """Return the index of the last committed configuration, and the voters of it and of all newer ones."""
         known = self._membership.at(self._commit_index)
         return known[0] if known else -1, self.possible_voters()
 
-    def _meet(self, term: int, now: float) -> None:
-        """This node may have answered in this term of another one before it lost entries, so it goes on in a later."""
+    def _skip_term(self, term: int, now: float) -> None:
+        """Move to a term above `term`, which a peer sent in its first message after this node lost entries.
+
+        Before the loss, this node may have voted or acknowledged entries in the peer's term, so it must not reuse it.
+        """
         if term >= self._hard_state.whole_from:
             self._follow(term + 1, None, now)
             self._hard_state = replace(self._hard_state, whole_from=self.term)
-            self._heard.forget()
+            self._log_ends.forget()
 
-    def _ask_where_logs_end(self, now: float) -> None:
-        """As a candidate would, so that all reach this term. This node counts no votes."""
+    def _query_log_ends(self, now: float) -> None:
+        """Send RequestVote to learn where the other logs end, after this node lost entries.
+
+        The request also moves the receivers to this node's term. Votes in the responses are not counted.
+        """
         request = RequestVote(self.term, self._log.last_index, self._log.last_term)
-        self._messages_after += [Envelope(voter, request) for voter in self._heard.to_ask(now)]
-        if fullest := self._heard.fullest():
-            # This node votes only for the most complete log, whose owner may not vote any more: ask it to stand.
+        self._messages_after += [Envelope(voter, request) for voter in self._log_ends.to_ask(now)]
+        if fullest := self._log_ends.fullest():
+            # This node votes only for the most complete log, whose owner may no longer be a voter: make it campaign.
             self._messages_after.append(Envelope(fullest, TimeoutNow(self.term)))
 
-    def _hear_log(self, voter: bytes, term: int, last_term: int, last_index: int) -> None:
-        """A voter has reached `term`. From `whole_from` on, it takes no more entries that this node acknowledged."""
+    def _record_log_end(self, voter: bytes, term: int, last_term: int, last_index: int) -> None:
+        """Record where the log of `voter` ends, if this node lost entries and the voter has reached term `whole_from`.
+
+        From that term on, the voter accepts no more entries from leaders that this node acknowledged before the loss.
+        """
         if not self.is_whole and term >= self._hard_state.whole_from and last_index >= 0:
-            self._heard.hear(voter, (last_term, last_index))
+            self._log_ends.hear(voter, (last_term, last_index))
 
     def _may_lead(self, log_end: tuple[int, int]) -> bool:
-        """Whether this node may help to elect a candidate whose log ends there: last term, last index."""
-        return self.is_whole or self._heard.allow(log_end)
+        """Return whether this node may help to elect a candidate whose log ends at `log_end` (term, index)."""
+        return self.is_whole or self._log_ends.allow(log_end)
 
     def _leader_is_alive(self, now: float) -> bool:
-        """A leader was heard within the shortest election timeout."""
-        since = now - self._settings.election_timeout_s_min * self._slower()
+        """Return whether a leader was active within the shortest election timeout."""
+        since = now - self._settings.election_timeout_s_min * self._timeout_factor()
         if self._lead is not None:
             return self._lead.heard_majority_since(since)
-        return self._leader is not None and self._leader_heard_at > since
+        return self._leader is not None and self._leader_seen_at > since
 
     def _vote_answer(self, sender: bytes, answer: VoteAnswer, now: float) -> None:
         if not answer.pre_vote:
-            self._hear_log(sender, answer.term, answer.last_term, answer.last_index)
-            self._heard.hear_voters(answer.configuration_index, answer.voters)
+            self._record_log_end(sender, answer.term, answer.last_term, answer.last_index)
+            self._log_ends.hear_voters(answer.configuration_index, answer.voters)
         if answer.granted:
             asked = self.term + 1 if answer.pre_vote else self.term
             asking = Role.PRE_CANDIDATE if answer.pre_vote else Role.CANDIDATE
@@ -619,11 +650,11 @@ class Raft:
         if sender == self._leader:
             if self._may_campaign():
                 self._campaign(Role.CANDIDATE, now, transfer=True)
-        elif not self._leader_is_alive(now) and self.is_whole:  # asked by `_ask_where_logs_end`, perhaps as a learner
+        elif not self._leader_is_alive(now) and self.is_whole:  # sent by `_query_log_ends`, perhaps to a learner
             self._campaign(Role.PRE_CANDIDATE, now)
 
     def _follow(self, term: int, leader: bytes | None, now: float) -> None:
-        """Become a follower in `term`."""
+        """Become a follower in `term`. If this node was the leader, its unconfirmed reads fail."""
         if term > self.term:
             self._hard_state = replace(self._hard_state, term=term, vote=None)
         self._role, self._leader = Role.FOLLOWER, leader
@@ -637,12 +668,12 @@ class Raft:
     def _append_entries(self, sender: bytes, message: AppendEntries, now: float) -> None:
         _check_entries(message)
         if message.term < self.term:
-            # The answer makes the sender step down. Otherwise a node with a higher term could never rejoin, because
-            # nobody votes for it while that leader is alive.
+            # The response makes the sender step down. Otherwise a node with a higher term could never rejoin, because
+            # no node votes for it while that leader is alive.
             self._answer(sender, self._refusal(message))
             return
-        self._heard_leader(sender, message.term, now)
-        if not self._fits(message):
+        self._follow_leader(sender, message.term, now)
+        if not self._previous_matches(message):
             self._answer(sender, self._refusal(message))
             return
         self._take_entries(message.entries)
@@ -653,35 +684,36 @@ class Raft:
         if message.entries or self.term != self._durable_term or self._installing is not None:
             self._accept(sender, end, message.round)
             return
-        # This promises only what is on disk, so heartbeats and reads do not wait for the sync of other entries.
-        there = min(end, self._log.durable_index)
-        self._messages_now.append(Envelope(sender, AppendAnswer(self.term, True, there, round=message.round)))
+        # Acknowledge only what is already on disk, so heartbeats and reads do not wait for the fsync of other entries.
+        durable = min(end, self._log.durable_index)
+        self._messages_now.append(Envelope(sender, AppendAnswer(self.term, True, durable, round=message.round)))
 
-    def _heard_leader(self, leader: bytes, term: int, now: float) -> None:
-        """Follow `leader`, which is alive in the current or a newer `term`."""
+    def _follow_leader(self, leader: bytes, term: int, now: float) -> None:
+        """Follow `leader` and reset the election timer, after a message from it in the current or a newer `term`."""
         if term == self.term and self._lead is not None:
             raise AssertionError(f"two leaders in term {self.term}: this node and {leader.hex()}")
         self._follow(term, leader, now)
-        self._leader_heard_at = now
+        self._leader_seen_at = now
         self._reset_election_timer(now)
 
     def _accept(self, leader: bytes, index: int, read_round: int = 0) -> None:
         self._answer(leader, AppendAnswer(self.term, True, index, round=read_round))
 
     def _install_requested(self, sender: bytes, message: InstallSnapshot, now: float) -> None:
-        """The leader has compacted entries that this node lacks: request a snapshot, unless they are here after all."""
+        """Handle InstallSnapshot: request a snapshot, unless this node already has the compacted entries."""
         if message.term < self.term:
             self._answer(sender, AppendAnswer(self.term, False, 0))
             return
-        self._heard_leader(sender, message.term, now)
-        self.learn_committed(message.index, message.entry_term)  # if the entries are here, the leader did not know
+        self._follow_leader(sender, message.term, now)
+        # This node may have the entries although the leader does not know it
+        self.learn_committed(message.index, message.entry_term)
         if message.index > self._commit_index:
             self._snapshot_wanted = SnapshotWanted(sender, message.index)
             self._accept(sender, 0, message.round)
         else:
             self._accept(sender, self._commit_index, message.round)
 
-    def _fits(self, message: AppendEntries) -> bool:
+    def _previous_matches(self, message: AppendEntries) -> bool:
         if message.previous_index < self._log.first_index - 1:
             return True  # compacted entries were committed, so they are equal everywhere
         return self._log.term(message.previous_index) == message.previous_term
@@ -698,12 +730,15 @@ class Raft:
         )
 
     def _take_entries(self, entries: Sequence[LogEntry]) -> None:
-        """Append new entries. Equal existing ones stay, with all that follow them: the message may be an old one."""
+        """Append the leader's entries, replacing any that conflict.
+
+        Matching entries are kept, together with all that follow them, because the message may be a delayed one.
+        """
         for position, entry in enumerate(entries):
             if entry.index < self._log.first_index or self._log.term(entry.index) == entry.term:
                 continue
             if entry.index <= self._commit_index:
-                raise RemoteProtocolError(f"entry {entry.index} is committed here, and this leader has another one")
+                raise RemoteProtocolError(f"entry {entry.index} is committed here, but the leader sent a different one")
             if entry.index <= self._log.last_index:
                 self._log.cut_from(entry.index)
                 self._membership.cut_from(entry.index)
@@ -730,21 +765,24 @@ class Raft:
         return entry.index
 
     def _is_settled(self, lead: LeaderState) -> bool:
-        """Voters may change: the last change and an entry of this term are committed."""
+        """Return whether voters may change: the last change of voters and an entry of this term are committed."""
         return self._commit_index >= lead.first_index and self._commit_index >= self._membership.voters_index
 
     def _heartbeat(self, lead: LeaderState, now: float) -> None:
-        if not lead.heard_majority_since(now - self._settings.election_timeout_s_max * self._slower()):
+        if not lead.heard_majority_since(now - self._settings.election_timeout_s_max * self._timeout_factor()):
             self._follow(self.term, None, now)
             return
         lead.heartbeat_at = now + self._settings.heartbeat_s
         lead.beat()
         if lead.transfer_to is not None and now >= lead.transfer_until:
             lead.transfer_to = None
-        self._hand_over(lead)
+        self._continue_transfer(lead)
 
-    def _hand_over(self, lead: LeaderState) -> None:
-        """Ask the target of a transfer to take over once its log is complete. Repeated, since messages can be lost."""
+    def _continue_transfer(self, lead: LeaderState) -> None:
+        """Send TimeoutNow to the target of a leadership transfer once it has the whole log.
+
+        It is sent again with each heartbeat, since messages can be lost.
+        """
         if lead.transfer_to is not None and lead.is_complete(lead.transfer_to):
             self._messages_now.append(Envelope(lead.transfer_to, TimeoutNow(self.term)))
 
@@ -754,15 +792,18 @@ class Raft:
         if answer.term < self.term or self._lead is None:
             return
         if answer.accepted and answer.index > self._log.last_index:
-            raise RemoteProtocolError(f"{sender.hex()} accepted entry {answer.index}, the last one is earlier")
+            raise RemoteProtocolError(f"{sender.hex()} accepted entry {answer.index}, which is past the end of the log")
         self._lead.answered(sender, answer, now)
         if answer.accepted:
             if sender == self._lead.transfer_to:
-                self._hand_over(self._lead)
+                self._continue_transfer(self._lead)
             self._commit(self._lead, now)
 
     def _commit(self, lead: LeaderState, now: float) -> None:
-        """Advance the commit index to the newest entry that a majority has, if it is of this term (figure 8)."""
+        """Advance the commit index to the newest entry that a majority has, if it is of this term.
+
+        Figure 8 of the Raft paper shows why entries of older terms cannot be committed by counting copies.
+        """
         index = lead.durable_at_majority()
         if index <= self._commit_index or self._log.term(index) != self.term:
             return
@@ -778,22 +819,25 @@ class Raft:
         if lead.reads.unconfirmed:
             self._reads += lead.reads.confirm(lead.round_answered_by_majority())
 
-    # -- collecting
+    # -- building the Ready
 
     def _answer(self, to: bytes, message: RaftMessage) -> None:
-        """Send an answer once the state that it promises is on disk."""
+        """Queue a response to be sent once the state that it reports is on disk."""
         self._messages_after.append(Envelope(to, message))
 
     def _leadership(self) -> Leadership:
-        """The same object as in the last Ready if nothing has changed."""
+        """Return the current term, role and leader. If unchanged, return the same object as for the last Ready."""
         last = self._last_leadership
         if last.term == self.term and last.role is self._role and last.leader == self._leader:
             return last
         return Leadership(self.term, self._role, self._leader)
 
     def _take_committed(self, fetches: list[Fetch]) -> tuple[LogEntry, ...]:
-        """The next entries to apply: committed and on this node's disk."""
-        low, high = self._handed_index + 1, min(self._commit_index, self._log.durable_index)
+        """Return the next entries to apply: committed and on this node's disk.
+
+        If they are not in memory, adds a request for them to `fetches` and returns none.
+        """
+        low, high = self._delivered_index + 1, min(self._commit_index, self._log.durable_index)
         if low > high:
             return ()
         entries, self._apply_fetched = self._apply_fetched, ()
@@ -803,7 +847,7 @@ class Raft:
             self._apply_fetch = Fetch(None, low, high, self._settings.apply_bytes_max)
             fetches.append(self._apply_fetch)
         if entries:
-            self._handed_index = entries[-1].index
+            self._delivered_index = entries[-1].index
         return tuple(entries)
 
 

@@ -1,7 +1,7 @@
-"""The state of a Raft leader: what each follower has, what a majority has, and which reads are confirmed.
+"""The state of a Raft leader: the progress of each follower and of the majority, and which reads are confirmed.
 
-`LeaderState` exists for one term of leadership and is never written to disk. Messages are created when the caller
-collects its work, not when something happens, so many proposals share one message to each follower.
+A `LeaderState` exists for one term of leadership and is never written to disk. Messages are created when the caller
+collects its work, not when an event occurs, so many proposals share one message to each follower.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from dfs_core.model.raft_types import (
     ReadIndex,
 )
 
-GRANTED = 4  # times `wait_beats`: the longest wait for entries that others pass on
-ROUNDS_MAX = 2  # read rounds under way; with one, two clients that read by turns would wait for each other
+GRANTED = 4  # the longest wait for forwarded entries, as a multiple of `wait_beats`
+ROUNDS_MAX = 2  # concurrent read rounds; with only one, two clients that alternate would wait for each other
 
 
 class LeaderState:
-    """The leader's state in one term."""
+    """The in-memory state of a Raft leader during one term."""
 
     def __init__(
         self,
@@ -39,8 +39,8 @@ class LeaderState:
         now: float,
         chain: Callable[[Sequence[bytes]], Sequence[bytes]],
     ) -> None:
-        """`chain`: as for `Raft`."""
-        self.first_index = log.last_index + 1  # of the first entry of the term
+        """Start tracking all other members. `chain` selects the members that forward entries, as in `Raft`."""
+        self.first_index = log.last_index + 1  # index of the first entry of this term
         self.reads = ReadRounds()
         self.transfer_to: bytes | None = None
         self.transfer_until = now
@@ -48,11 +48,11 @@ class LeaderState:
         self._node, self._term = node, term
         self._log, self._membership, self._settings, self._chain = log, membership, settings, chain
         self._followers: dict[bytes, Progress] = {}
-        self._passers: Sequence[bytes] = ()  # the last chain
+        self._last_chain: Sequence[bytes] = ()  # the most recent forwarding chain
         self.follow_membership(now)
 
     def follow_membership(self, now: float) -> None:
-        """The configuration changed: track new members, drop removed ones."""
+        """Update the followers after a configuration change: track new members and drop removed ones."""
         others = [member for member in self._membership.current.members if member != self._node]
         next_index = self._log.last_index + 1
         self._followers = {
@@ -61,7 +61,7 @@ class LeaderState:
         }
 
     def progress(self) -> list[FollowerProgress]:
-        """The state of every follower, sorted by node."""
+        """Return the progress of every follower, sorted by node."""
         return [
             FollowerProgress(follower.node, follower.match_index, follower.heard_at, follower.needs_snapshot)
             for follower in self._followers.values()
@@ -70,17 +70,17 @@ class LeaderState:
     # -- majorities
 
     def durable_at_majority(self) -> int:
-        """The highest index that a majority of the voters, this node included, has on disk."""
+        """Return the highest index that a majority of the voters, this node included, has on disk."""
         return self._membership.reached_by_majority(
             lambda voter: self._of_voter(voter, self._log.durable_index, _match)
         )
 
     def round_answered_by_majority(self) -> int:
-        """The newest read round that a majority of the voters, this node included, has answered."""
+        """Return the newest read round that a majority of the voters, this node included, has acknowledged."""
         return self._membership.reached_by_majority(lambda voter: self._of_voter(voter, self.reads.round, _round))
 
     def heard_majority_since(self, since: float) -> bool:
-        """A majority of the voters, this node included, answered at `since` or later."""
+        """Return whether a majority of the voters, this node included, has responded at time `since` or later."""
         return self._membership.is_majority(
             lambda voter: self._of_voter(voter, 1, lambda follower: int(follower.heard_at >= since)) == 1
         )
@@ -88,10 +88,10 @@ class LeaderState:
     def _of_voter(self, voter: bytes, own: int, value: Callable[[Progress], int]) -> int:
         return own if voter == self._node else value(self._followers[voter])
 
-    # -- answers
+    # -- responses
 
     def answered(self, sender: bytes, answer: AppendAnswer, now: float) -> None:
-        """Process an answer of this term. Nodes outside the configuration are ignored."""
+        """Process a follower's response from this term. Nodes outside the configuration are ignored."""
         follower = self._followers.get(sender)
         if follower is None:
             return
@@ -103,25 +103,25 @@ class LeaderState:
             follower.refused(answer.index, self._log.newest_fit(answer.hint_index, answer.hint_term))
 
     def is_complete(self, node: bytes) -> bool:
-        """This follower has the whole log on disk."""
+        """Return whether follower `node` has the whole log on disk."""
         return node in self._followers and self._followers[node].match_index == self._log.last_index
 
     def fullest_voter(self) -> bytes | None:
-        """The other voter with the longest log; None if there is no other."""
+        """Return the other voter with the longest log, or None if there is no other voter."""
         voters = [one for one in self._followers.values() if one.node in self._membership.current.voters]
         return max(voters, key=_match).node if voters else None
 
     # -- messages
 
     def beat(self) -> None:
-        """Send every follower a message, even an empty one."""
+        """Schedule a heartbeat: the next `collect` sends every follower a message, even an empty one."""
         for follower in self._followers.values():
             follower.beat()
 
     def collect(self, commit_index: int, slower: float = 1.0) -> tuple[list[Envelope], list[Fetch]]:
-        """The messages to send now, and the entries to read from disk for further ones.
+        """Return the messages to send now, and the entries that must be read from disk for further messages.
 
-        `slower`: by how much followers wait longer for what others pass on.
+        `slower` is the factor by which the wait for forwarded entries is extended on a slow network.
         """
         if commit_index >= self.first_index and self.reads.begin(commit_index):
             for follower in self._followers.values():
@@ -133,12 +133,12 @@ class LeaderState:
             if follower.beat_due or (follower.commit_sent < commit_index and not follower.needs_snapshot):
                 quiet = follower.agrees and not follower.beat_due
                 messages += self._message(follower, (), commit_index, quiet=quiet)
-        return self._passed_on(messages, slower), fetches
+        return self._chain_messages(messages, slower), fetches
 
-    def _passed_on(self, messages: list[Envelope], slower: float) -> list[Envelope]:
-        """Let members pass large messages on to each other, in the order that `chain` tells.
+    def _chain_messages(self, messages: list[Envelope], slower: float) -> list[Envelope]:
+        """Replace identical large messages by one that the members forward to each other, in `chain` order.
 
-        Small ones go the same way while a large one is under way, since they must not overtake it.
+        Small messages take the same route while a large one is in flight, since they must not overtake it.
         """
         under_way = any(follower.waiting for follower in self._followers.values())
         alike: dict[tuple[int, int], list[Envelope]] = {}
@@ -150,14 +150,14 @@ class LeaderState:
                 large = large or sum(entry.size_bytes for entry in entries) >= self._settings.passed_bytes_min
         for same in alike.values() if large else ():
             if chain := self._chain([each.to for each in same]):
-                if under_way and set(chain) == set(self._passers):
-                    chain = self._passers
-                self._passers = chain
-                passed = {id(each) for each in same if each.to in chain}
-                messages = [each for each in messages if id(each) not in passed]
+                if under_way and set(chain) == set(self._last_chain):
+                    chain = self._last_chain
+                self._last_chain = chain
+                forwarded = {id(each) for each in same if each.to in chain}
+                messages = [each for each in messages if id(each) not in forwarded]
                 for before, node in zip((None, *chain), chain, strict=False):
-                    passer = None if before is None else self._followers[before]
-                    self._followers[node].wait(int(slower * self._settings.wait_beats), passer)
+                    forwarder = None if before is None else self._followers[before]
+                    self._followers[node].wait(int(slower * self._settings.wait_beats), forwarder)
                 messages.append(Envelope(chain[0], same[0].message, tuple(chain[1:])))
         return messages
 
@@ -189,7 +189,7 @@ class LeaderState:
     def _message(
         self, follower: Progress, entries: Sequence[LogEntry], commit_index: int, *, quiet: bool = False
     ) -> list[Envelope]:
-        # What others pass on may be on its way: a heartbeat that overtakes it must not be refused.
+        # Forwarded entries may still be in flight: a heartbeat that overtakes them must not be refused.
         previous = follower.match_index if follower.waiting and not entries else follower.next_index - 1
         previous_term = self._log.term(previous)
         follower.needs_snapshot = previous_term is None
@@ -205,7 +205,7 @@ class LeaderState:
         return [Envelope(follower.node, message)]
 
     def entries_read(self, fetch: Fetch, entries: Sequence[LogEntry]) -> None:
-        """Entries for a follower were read from disk. Ignored if it no longer needs them."""
+        """Deliver entries that were read from disk for a follower. They are ignored if it no longer needs them."""
         follower = self._followers.get(fetch.node or b"")
         if follower is None or follower.fetch is not fetch:
             return
@@ -222,25 +222,27 @@ def _round(follower: Progress) -> int:
 
 
 class Progress:
-    """What the leader knows of one follower, and how much it may send.
+    """The leader's record of one follower's log, and the flow control for messages to it.
 
-    *Probing*, at the start and after a refusal: one message with entries, then only heartbeats (a node that does not
-    answer is not sent large messages again and again), until the follower accepts one; up to there both logs agree.
-    *Streaming*: messages follow each other without waiting, up to a window, and `next_index` runs ahead of what is
-    confirmed. If a message is lost, the follower refuses the next one, and the leader probes again from the follower's
-    hint.
+    *Probing*, at the start and after a refusal: the leader sends one message with entries and then only heartbeats, so
+    that an unresponsive node is not sent large messages again and again. Once the follower accepts a message, both logs
+    match up to that point.
 
-    *Waiting*: other members pass entries on to this one. Until it has them all, heartbeats do not ask for them. If it
-    gets none for `wait_beats`, they do, and it gets everything from the leader for `alone_beats`. The time that the
-    member before it needs for the same entries does not count, and is granted once more: lines may be slow.
+    *Streaming*: messages are pipelined up to a window, and `next_index` runs ahead of what is acknowledged. If a
+    message is lost, the follower refuses the next one, and the leader probes again from the follower's hint.
+
+    *Waiting*: other members forward entries to this follower. Until it has them all, heartbeats do not refer to them.
+    If it receives none for `wait_beats` heartbeats, they do again, and it gets everything directly from the leader for
+    `direct_beats` heartbeats. The time that its predecessor in the chain needs for the same entries does not count, and
+    is added to the wait, since network links may be slow.
     """
 
     def __init__(self, node: bytes, next_index: int, now: float, settings: RaftSettings) -> None:
         self.node = node
         self.match_index = 0  # the follower has everything up to here on disk
         self.next_index = next_index  # the next entry to send
-        self.heard_at = now  # the last answer in this term
-        self.round = 0  # the newest answered read round
+        self.heard_at = now  # time of the last response in this term
+        self.round = 0  # the newest acknowledged read round
         self.commit_sent = -1  # the last commit index sent
         self.beat_due = True  # send a message even if there is nothing new
         self.fetch: Fetch | None = None  # entries being read from disk
@@ -248,48 +250,51 @@ class Progress:
         self.needs_snapshot = False
         self._probing = True
         self._probed = False  # while probing: entries were sent
-        self._unanswered: deque[int] = deque()  # the last index of each unanswered message with entries
+        self._unanswered: deque[int] = deque()  # last index of each unacknowledged message with entries
         self._settings = settings
         self._wait_beats = 0
-        self._passer: Progress | None = None
-        self.waiting = 0  # heartbeats that are left
-        self._alone = 0  # heartbeats until others may pass on entries again
+        self._forwarder: Progress | None = None
+        self.waiting = 0  # heartbeats left to wait for forwarded entries
+        self._direct_beats = 0  # heartbeats until entries may be forwarded to this follower again
 
     def may_send(self, window_messages: int) -> bool:
-        """Whether entries may be sent now."""
+        """Return whether flow control allows another message with entries now."""
         return not self._probed if self._probing else len(self._unanswered) < window_messages
 
     @property
     def agrees(self) -> bool:
-        """Whether it has accepted a message, so that both logs are equal up to there."""
+        """Whether the follower has accepted a message, so that its log matches the leader's up to that point."""
         return not self._probing
 
     @property
     def may_wait(self) -> bool:
-        """Others may pass on the message that was just sent."""
-        return not self._probing and not self._alone
+        """Whether the latest message for this follower may be forwarded by another member instead of sent directly."""
+        return not self._probing and not self._direct_beats
 
-    def wait(self, beats: int, passer: Progress | None) -> None:
-        """The message that was just sent is passed on by `passer`; None: this member is the first to get it."""
-        self._wait_beats, self._passer = beats, passer
+    def wait(self, beats: int, forwarder: Progress | None) -> None:
+        """Start waiting up to `beats` heartbeats for the latest message, which `forwarder` forwards to this follower.
+
+        `forwarder` is None if this follower is the first in the chain.
+        """
+        self._wait_beats, self._forwarder = beats, forwarder
         self.waiting = self.waiting or beats
 
     def beat(self) -> None:
-        """A heartbeat is due."""
+        """Mark a heartbeat as due, and advance the timers for forwarded entries, which count heartbeats."""
         self.beat_due = True
-        self._alone = max(0, self._alone - 1)
+        self._direct_beats = max(0, self._direct_beats - 1)
         if self.waiting:
-            passer = self._passer
-            if passer is None or passer.match_index > self.match_index:
+            forwarder = self._forwarder
+            if forwarder is None or forwarder.match_index > self.match_index:
                 self.waiting -= 1
-            elif passer.waiting:
+            elif forwarder.waiting:
                 self.waiting = min(self.waiting + 1, GRANTED * self._wait_beats)
-            else:  # it gets them from the leader itself
+            else:  # the forwarder stopped waiting and gets its entries directly from the leader
                 self.waiting = 0
-            self._alone = 0 if self.waiting else self._settings.alone_beats
+            self._direct_beats = 0 if self.waiting else self._settings.alone_beats
 
     def sent(self, entries: Sequence[LogEntry], commit_index: int) -> None:
-        """A message was sent."""
+        """Record that a message with these entries and this commit index was sent to the follower."""
         self.beat_due = False
         self.commit_sent = commit_index
         if not entries:
@@ -301,10 +306,11 @@ class Progress:
             self._unanswered.append(entries[-1].index)
 
     def accepted(self, index: int) -> None:
-        """The follower has the same entries as the leader up to `index`, on disk."""
+        """Record that the follower has the leader's entries up to `index` on disk."""
         if self.waiting and index > self.match_index:
             self.waiting = max(self.waiting, self._wait_beats) if index + 1 < self.next_index else 0
-            self.commit_sent = -1  # it was told only of what it had
+            # Resend the commit index: the follower could only apply it to the entries that it had
+            self.commit_sent = -1
         self.match_index = max(self.match_index, index)
         while self._unanswered and self._unanswered[0] <= self.match_index:
             self._unanswered.popleft()
@@ -313,9 +319,10 @@ class Progress:
         self.next_index = max(self.next_index, self.match_index + 1)
 
     def refused(self, index: int, fit_index: int) -> None:
-        """The logs differ at `index` and may agree at `fit_index`. Outdated answers are ignored.
+        """Record that the follower's log differs at `index`, and probe again from `fit_index`, where it may match.
 
-        A follower does not lose entries, so a refusal at or below `match_index` is outdated.
+        Outdated responses are ignored. A follower does not lose entries, so a refusal at or below `match_index` is
+        outdated.
         """
         if index <= self.match_index or (self._probing and index != self.next_index - 1):
             return
@@ -327,10 +334,10 @@ class Progress:
 
 
 class ReadRounds:
-    """Reads that wait until it is certain that this node led when they were requested.
+    """The reads that wait for confirmation that this node was still the leader when they were requested (ReadIndex).
 
-    Reads gather while ROUNDS_MAX rounds are under way, and until the caller collects its work. They then share a
-    numbered heartbeat round and the commit index of that moment. Once a majority has answered this round or a later
+    Reads accumulate while ROUNDS_MAX rounds are in flight, and until the caller collects its work. They then share a
+    numbered heartbeat round and the commit index of that time. Once a majority has acknowledged this round or a later
     one, no other leader can have committed anything before the round began.
     """
 
@@ -344,7 +351,7 @@ class ReadRounds:
         self._waiting.append(context)
 
     def begin(self, commit_index: int) -> bool:
-        """Start a round for the waiting reads. True if there are any: the round must then be sent to every voter."""
+        """Start a round for the waiting reads, if possible. If it returns True, send a heartbeat to every voter."""
         if not self._waiting or len(self._begun) >= ROUNDS_MAX:
             return False
         self.round += 1
@@ -354,11 +361,11 @@ class ReadRounds:
 
     @property
     def unconfirmed(self) -> bool:
-        """Whether a round was begun that `confirm` has not returned yet."""
+        """Whether any started round is still unconfirmed."""
         return bool(self._begun)
 
     def confirm(self, round_answered: int) -> list[ReadIndex]:
-        """A majority answered `round_answered`: return the reads of all rounds up to it, in order."""
+        """Return the reads of all rounds up to `round_answered`, which a majority has acknowledged, in order."""
         confirmed: list[ReadIndex] = []
         while self._begun and self._begun[0][0] <= round_answered:
             _, index, contexts = self._begun.popleft()
@@ -366,7 +373,7 @@ class ReadRounds:
         return confirmed
 
     def abandon(self) -> list[int]:
-        """The term is over: return the contexts of all unconfirmed reads."""
+        """Drop all unconfirmed reads and return their contexts. Called when this node stops leading."""
         contexts = [context for _, _, begun in self._begun for context in begun] + self._waiting
         self._begun.clear()
         self._waiting = []

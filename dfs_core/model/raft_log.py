@@ -1,10 +1,10 @@
-"""The log as the Raft core sees it: recent entries, the start of each term, and how far it is on disk.
+"""The Raft core's in-memory view of the log: recent entries, the start of each term, and the durable index.
 
 The whole log is on disk. Memory holds its newest entries up to a limit, and the (first index, term) pairs of all terms,
-so that the term of any entry is known without reading. Only entries that are on disk are dropped from memory.
+so that the term of any entry is known without a read. Only entries that are on disk are dropped from memory.
 
 An entry is durable if a finished write contains it and no later truncation removed it. A write may finish after its
-entries were truncated, so each write remembers up to which index it still counts.
+entries were truncated, so each write in progress records the index up to which it is still valid.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dfs_core.model.raft_types import CONFIGURATION, Configuration, LogEntry, Lo
 
 
 class RaftLog:
-    """One member's log. Indexes run from `first_index` to `last_index` without gaps."""
+    """The in-memory view of one member's Raft log. Indexes run from `first_index` to `last_index` without gaps."""
 
     def __init__(self, start: LogStart, recent_bytes_max: int) -> None:
         self.first_index = start.first_index
@@ -38,11 +38,11 @@ class RaftLog:
 
     @property
     def last_term(self) -> int:
-        """The term of the last entry; 0 for a log that never had one."""
+        """The term of the last entry, or 0 if the log never had an entry."""
         return self._run_terms[-1] if self._run_terms else self._before_term
 
     def term(self, index: int) -> int | None:
-        """The term of the entry at `index` (0 at index 0); None after the end or if it was compacted."""
+        """Return the term of the entry at `index` (0 at index 0), or None if it is past the end or was compacted."""
         if index == self.first_index - 1:
             return self._before_term
         if not self.first_index <= index <= self.last_index:
@@ -50,16 +50,16 @@ class RaftLog:
         return self._run_terms[bisect_right(self._run_indexes, index) - 1]
 
     def newest_fit(self, index: int, term: int) -> int:
-        """The newest index up to `index` whose term is at most `term`. May be the index before the first entry.
+        """Return the highest index up to `index` whose term is at most `term`. It may be `first_index - 1`.
 
-        Later entries cannot match a log that has `term` at `index`.
+        Later entries cannot match another log that has `term` at `index`.
         """
         run = bisect_right(self._run_terms, term)  # runs below `run` are of that term or older
         end = self._run_indexes[run] - 1 if run < len(self._run_indexes) else self.last_index
         return max(self.first_index - 1, min(index, end))
 
     def append(self, entries: Sequence[LogEntry]) -> None:
-        """Append entries. They are not durable yet."""
+        """Append entries in memory. They become durable with a later write."""
         for entry in entries:
             if entry.index != self.last_index + 1 or entry.term < self.last_term:
                 raise AssertionError(f"entry {entry.index} of term {entry.term} after {self.last_index}")
@@ -71,7 +71,7 @@ class RaftLog:
             self.last_index = entry.index
 
     def cut_from(self, index: int) -> None:
-        """Remove the entry at `index` and all later ones. On disk they are replaced by the next write."""
+        """Remove the entry at `index` and all later entries. On disk they are replaced by the next write."""
         while self._run_indexes and self._run_indexes[-1] >= index:
             self._run_indexes.pop()
             self._run_terms.pop()
@@ -85,7 +85,7 @@ class RaftLog:
         self._writes = deque(min(covered, index - 1) for covered in self._writes)
 
     def compact(self, index: int) -> None:
-        """Discard the entry at `index`, which is durable, and all earlier ones."""
+        """Discard all entries up to and including `index`, which must be durable."""
         self._before_term = self._known_term(index)
         # The term that continues after `index` starts there now; earlier ones are dropped.
         self._run_indexes = [max(first, index + 1) for first in self._run_indexes]
@@ -107,9 +107,10 @@ class RaftLog:
         return term
 
     def install(self, index: int, term: int) -> bool:
-        """Start the log after a snapshot that ends at `index`, an entry of `term`. Durable with the next write.
+        """Restart the log after a snapshot whose last entry has this `index` and `term`. Durable with the next write.
 
-        True: the log contains this entry, and the entries after it are kept. False: nothing was kept.
+        Returns True if the log contains that entry, so that later entries are kept, and False if all entries are
+        discarded.
         """
         if self.term(index) == term:
             self.compact(index)
@@ -124,7 +125,10 @@ class RaftLog:
         return False
 
     def entries(self, low: int, high: int, bytes_max: int) -> list[LogEntry] | None:
-        """Entries from `low` to at most `high`, as many as fit (at least one). None: they must be read from disk."""
+        """Return entries from `low` to at most `high`: as many as fit in `bytes_max`, but at least one.
+
+        Returns None if they are no longer in memory and must be read from disk.
+        """
         if low < self._recent_first:
             return None
         found: list[LogEntry] = []
@@ -138,23 +142,23 @@ class RaftLog:
         return found
 
     def unwritten(self) -> tuple[LogEntry, ...]:
-        """The entries that no write contains yet."""
+        """Return the entries that have not been included in any write yet."""
         if self._unwritten_from > self.last_index:
             return ()
         return tuple(self._recent[self._unwritten_from - self._recent_first :])
 
     def begin_write(self) -> None:
-        """A write of the `unwritten` entries begins."""
+        """Record that a write of the `unwritten` entries has begun."""
         self._writes.append(self.last_index if self._unwritten_from <= self.last_index else 0)
         self._unwritten_from = self.last_index + 1
 
     def written(self) -> None:
-        """The oldest write in progress is on disk."""
+        """Record that the oldest write in progress has reached the disk."""
         self.durable_index = max(self.durable_index, self._writes.popleft())
         self._drop_old()
 
     def holds(self, entries: Sequence[LogEntry]) -> bool:
-        """Whether these entries, read from disk, are still in the log."""
+        """Return whether these entries, which were read from disk, are still in the log."""
         return all(self.term(entry.index) == entry.term for entry in entries)
 
     def _drop_old(self) -> None:
@@ -173,25 +177,25 @@ class RaftLog:
 
 
 class Membership:
-    """The configurations in the log. The newest one is in force, committed or not.
+    """The history of Raft configurations in the log. The newest is in effect, whether it is committed or not.
 
-    If its entry is removed, the previous one is in force again, so all are kept since the last applied one. Voters
-    change one at a time, so that any majority before a change and any after it have a common node.
+    If its entry is removed, the previous configuration takes effect again, so all are kept since the last applied one.
+    Voters change one at a time, so that any majority before a change overlaps with any majority after it.
     """
 
     def __init__(self, history: Sequence[tuple[int, Configuration]]) -> None:
         if not history or [index for index, _ in history] != sorted({index for index, _ in history}):
-            raise ValueError("want at least one configuration, by ascending index")
+            raise ValueError("expected at least one configuration, in ascending order of index")
         self._history = list(history)
 
     @property
     def current(self) -> Configuration:
-        """The configuration in force."""
+        """The configuration in effect."""
         return self._history[-1][1]
 
     @property
     def current_index(self) -> int:
-        """The index of its entry."""
+        """The log index of the current configuration."""
         return self._history[-1][0]
 
     @property
@@ -203,11 +207,11 @@ class Membership:
         return self._history[position][0]
 
     def at(self, index: int) -> tuple[int, Configuration] | None:
-        """The configuration in force at `index`, with the index of its entry. None: it is not known any more."""
+        """Return the index and content of the configuration in effect at `index`, or None if it was compacted."""
         return next((one for one in reversed(self._history) if one[0] <= index), None)
 
     def possible_voters(self, commit_index: int) -> set[bytes]:
-        """The voters of the last committed configuration and of all newer ones."""
+        """Return the voters of the last committed configuration and of all newer configurations."""
         possible: set[bytes] = set()
         for index, configuration in reversed(self._history):
             possible.update(configuration.voters)
@@ -216,51 +220,52 @@ class Membership:
         return possible
 
     def append(self, entries: Sequence[LogEntry]) -> None:
-        """Apply the configurations in new entries."""
+        """Add the configurations contained in newly appended log entries."""
         for entry in entries:
             if entry.kind == CONFIGURATION:
                 self._history.append((entry.index, Configuration.decode(entry.data)))
 
     def cut_from(self, index: int) -> None:
-        """Entries from `index` on were removed: return to the configuration before them."""
+        """Roll back the configurations at `index` and later, whose entries were removed from the log."""
         while self._history[-1][0] >= index:
             if len(self._history) == 1:
-                raise AssertionError(f"the configuration at {self._history[0][0]} was applied and cannot be cut off")
+                raise AssertionError(f"the configuration at {self._history[0][0]} was applied and cannot be removed")
             self._history.pop()
 
     def compact(self, index: int) -> None:
-        """The log was compacted up to `index`: drop configurations that cannot be in force again.
+        """Drop the configurations that cannot take effect again now that the log is compacted up to `index`.
 
-        After a start, the oldest known one is from the catalog, and the log may begin before it.
+        After a restart, the oldest known configuration comes from the catalog, and the log may begin before it.
         """
         older = sum(one[0] <= index for one in self._history)
         self._history = self._history[max(0, older - 1) :]
 
     def install(self, index: int, base: tuple[int, Configuration], *, keep: bool) -> None:
-        """A snapshot up to `index` contains the configuration `base`. `keep`: later entries stay in the log.
+        """Restart the history from `base`, the configuration in a snapshot that ends at `index`.
 
-        If `base` has no voters, no entry up to there has changed them, and the first configuration is in force.
+        `keep` is true if the log keeps its entries after `index`. If `base` has no voters, no entry up to `index` has
+        changed them, and the initial configuration is in effect.
         """
-        founding = self._history[0]
+        initial = self._history[0]
         self._history = [
-            base if base[1].voters else founding,
+            base if base[1].voters else initial,
             *(one for one in self._history if keep and one[0] > index),
         ]
 
     def check_next(self, wanted: Configuration) -> bool:
-        """Whether `wanted` changes the voters. InvalidInput: it may not follow the current configuration."""
+        """Return whether `wanted` changes the voters. Raises InvalidInput if it has none, or changes more than one."""
         if not wanted.voters:
             raise InvalidInput("a configuration needs a voter")
         changed = set(wanted.voters) ^ set(self.current.voters)
         if len(changed) > 1:
-            raise InvalidInput(f"voters change by one at a time, this would change {len(changed)}")
+            raise InvalidInput(f"voters must change one at a time, but this would change {len(changed)}")
         return bool(changed)
 
     def reached_by_majority(self, value: Callable[[bytes], int]) -> int:
-        """The highest value that a majority of the voters has reached. 0 without voters."""
+        """Return the highest `value` that a majority of the voters has reached, or 0 if there are no voters."""
         reached = sorted((value(voter) for voter in self.current.voters), reverse=True)
         return reached[len(reached) // 2] if reached else 0
 
     def is_majority(self, agrees: Callable[[bytes], bool]) -> bool:
-        """Whether more than half of the voters agree. False without voters."""
+        """Return whether `agrees` is true for more than half of the voters. Returns False if there are no voters."""
         return self.reached_by_majority(lambda voter: 1 if agrees(voter) else 0) == 1

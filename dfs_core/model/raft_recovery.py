@@ -1,68 +1,74 @@
-"""What a node that may lack entries learns of the others, before it helps to elect a leader (`raft`)."""
+"""Voting after data loss: a node that may lack log entries must learn where the other logs end before it votes.
+
+See the safety rules in `raft.py`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Collection
 
-_OTHERS_WAIT = 6  # longest election timeouts
+_OTHERS_WAIT = 6  # how long non-voters are queried, in longest election timeouts
 
 
 class LogsHeard:
-    """Where the logs of the others end.
+    """The log ends of the other members, collected by a node that may have lost log entries.
 
-    Whatever this node has lost, another voter has it if it was committed. So all voters must be known, and none may
-    have a more complete log. Who votes by now, the others tell. Any other member may have become a voter since, so it
-    is asked for a while. If this node is the only voter and certainly lost entries, it waits for them without end.
+    Every committed entry that this node lost is on another voter. So this node must know all voters, and may only help
+    to elect a candidate whose log is at least as complete as theirs. The other members report who the current voters
+    are. Any member may have become a voter since the loss, so non-voters are also queried for a while. If this node is
+    the only voter and certainly lost entries, it waits for them indefinitely.
     """
 
     def __init__(
         self, node: bytes, voters: Collection[bytes], members: Collection[bytes], now: float, timeout_s: float
     ) -> None:
-        """`voters`: all that may have voted when entries were lost; empty if that is only a suspicion. `members`: those
-        that the log knows. `timeout_s`: the longest for an election.
+        """Start with no known log ends.
+
+        `voters` are all nodes that may have been voters when the entries were lost, or empty if the loss is only
+        suspected. `members` are the members in this node's log. `timeout_s` is the longest election timeout.
         """
         self._node, self.awaited = node, frozenset(voters or members) - {node}
         self._is_certain = bool(voters)
         self._others_until = now + _OTHERS_WAIT * timeout_s
-        self._met: set[bytes] = set()
+        self._seen: set[bytes] = set()
         self._ends: dict[bytes, tuple[int, int]] = {}  # last term, last index
         self._voters, self._voters_index = frozenset[bytes](), -1
 
     def is_first_of(self, sender: bytes) -> bool:
-        """Whether this is the first message from `sender` since the start."""
-        is_first = sender not in self._met
-        self._met.add(sender)
+        """Record a message from `sender`, and return whether it is the first since this node started."""
+        is_first = sender not in self._seen
+        self._seen.add(sender)
         return is_first
 
     def hear(self, voter: bytes, end: tuple[int, int]) -> None:
-        """The log of `voter` ends there, and no entries are added for leaders that this node has answered before."""
+        """Record the log end of `voter`, which must no longer accept entries from leaders of before the loss."""
         self._ends[voter] = end
 
     def hear_voters(self, index: int, voters: Collection[bytes]) -> None:
-        """Somebody knows that these vote since entry `index`, which is committed, or soon may."""
+        """Record the voters that a member reports: from the committed configuration at `index` and newer ones."""
         if voters and index >= self._voters_index:
             known = self._voters if index == self._voters_index else frozenset()
             self._voters, self._voters_index = known.union(voters) - {self._node}, index
             self.awaited |= self._voters
 
     def forget(self) -> None:
-        """All must be heard again."""
+        """Discard all recorded log ends, so that every voter must report again."""
         self._ends.clear()
 
     def missing(self) -> list[bytes]:
-        """Those that must still be heard."""
+        """Return the nodes that have not reported their log end yet."""
         return sorted(self.awaited - self._ends.keys())
 
     def to_ask(self, now: float) -> list[bytes]:
-        """All whose logs count."""
+        """Return the nodes to query for their log end. Non-voters are dropped once their waiting time has passed."""
         if now >= self._others_until and (self._voters or not self._is_certain):
             self.awaited = self._voters
         return sorted(self.awaited)
 
     def fullest(self) -> bytes | None:
-        """Who has the most complete log, once all are known."""
+        """Return the node with the most complete log, or None until all nodes have reported."""
         return None if self.missing() or not self._ends else max(sorted(self._ends), key=self._ends.__getitem__)
 
     def allow(self, end: tuple[int, int]) -> bool:
-        """Whether a log that ends there has all that was committed."""
+        """Return whether a log that ends at `end` (last term, last index) is known to contain all committed entries."""
         return all(voter in self._ends and self._ends[voter] <= end for voter in self.awaited)

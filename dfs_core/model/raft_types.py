@@ -1,6 +1,6 @@
-"""Raft's messages and log entries, and the values that the core exchanges with its caller.
+"""Raft's messages and log entries, and the values that the Raft core exchanges with its caller.
 
-All messages are one-way. An answer is a separate message, sent when the state that it reports is on disk. Messages may
+All messages are one-way. A response is a separate message, sent once the state that it reports is on disk. Messages may
 be lost, duplicated, delayed or reordered. The sender is not part of a message: the link has authenticated it, and it is
 passed to `Raft.receive`. Terms and indexes start at 1; 0 means "before the first". Members are raw node ids (32 bytes).
 
@@ -20,13 +20,13 @@ from dfs_core.errors import InvalidInput, ProtocolError
 from dfs_core.limits import KIB, MIB
 
 COMMAND = 0  # data is a batch of encoded commands
-CONFIGURATION = 1  # data is an encoded Configuration; in force from the moment it is appended
+CONFIGURATION = 1  # data is an encoded Configuration; it takes effect as soon as it is appended
 NOOP = 2  # no data; starts a leader's term, because only entries of its own term can be committed directly
-TERM_JUMP_MAX = (
-    2**32
-)  # more elections than a node can miss: a higher term comes from damage, and would soon be the last
+# More elections than a node can miss. A larger jump indicates damage, and would soon exhaust the term numbers.
+TERM_JUMP_MAX = 2**32
 TERM_MAX = 2**62
-TERMS_SKIPPED = 10**6  # by a node that may have forgotten votes: more elections than can follow the last one it knows
+# A node that may have forgotten votes skips this many terms: more elections than can have followed its last known term.
+TERMS_SKIPPED = 10**6
 ENTRY_OVERHEAD_BYTES = 64  # estimated cost of an entry in addition to its data, for limits
 
 
@@ -40,12 +40,15 @@ class LogEntry(msgspec.Struct, frozen=True):
 
     @property
     def size_bytes(self) -> int:
-        """The size that counts for windows and caches."""
+        """The size of the entry for flow control and cache limits, including an estimated overhead."""
         return len(self.data) + ENTRY_OVERHEAD_BYTES
 
 
 class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
-    """The voters and learners: sorted, without duplicates, no node in both. Without voters there is no leader."""
+    """A Raft configuration: the voters and learners, each sorted, with no node listed twice.
+
+    A configuration without voters cannot elect a leader.
+    """
 
     voters: tuple[bytes, ...] = ()
     learners: tuple[bytes, ...] = ()
@@ -54,7 +57,7 @@ class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
     def of(
         cls, voters: tuple[bytes, ...] | list[bytes], learners: tuple[bytes, ...] | list[bytes] = ()
     ) -> Configuration:
-        """The canonical configuration with these members, given in any order. InvalidInput: duplicates."""
+        """Build the canonical configuration from members in any order. Raises InvalidInput on duplicates."""
         configuration = cls(tuple(sorted(voters)), tuple(sorted(learners)))
         members = configuration.members
         if any(one == other for one, other in pairwise(members)):
@@ -67,12 +70,12 @@ class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
         return tuple(sorted(self.voters + self.learners))
 
     def encode(self) -> bytes:
-        """The data of a CONFIGURATION entry."""
+        """Encode the configuration as the data of a CONFIGURATION entry."""
         return msgspec.msgpack.encode(Configuration.of(self.voters, self.learners))
 
     @classmethod
     def decode(cls, data: bytes) -> Configuration:
-        """Decode the data of an entry. ProtocolError: it is no configuration."""
+        """Decode the data of a CONFIGURATION entry. Raises ProtocolError if it is malformed."""
         try:
             return msgspec.msgpack.decode(data, type=Configuration)
         except msgspec.DecodeError as error:
@@ -80,10 +83,11 @@ class Configuration(msgspec.Struct, frozen=True, omit_defaults=False):
 
 
 class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
-    """Asks for a vote in `term`; the sender's log ends at `last_index` and `last_term`. Answered by VoteAnswer or not.
+    """A request for a vote in `term`, from a node whose log ends at `last_index` and `last_term`.
 
-    With `pre_vote`, it only asks whether the vote would be granted; no term changes. With `transfer`, the leader asked
-    the sender to take over, so voters answer although that leader is alive.
+    The receiver responds with VoteAnswer or ignores the request. With `pre_vote`, it only checks whether the vote would
+    be granted, and no term changes. With `transfer`, the leader is transferring leadership to the sender, so voters
+    respond although that leader is alive.
     """
 
     term: int
@@ -95,10 +99,11 @@ class RequestVote(msgspec.Struct, frozen=True, tag="request_vote"):
 
 
 class VoteAnswer(msgspec.Struct, frozen=True, tag="vote_answer"):
-    """`term` is the requested one if the vote was granted, otherwise the voter's own.
+    """The response to RequestVote. `term` is the requested term if the vote was granted, otherwise the voter's term.
 
-    The voter's log ends at `last_index` and `last_term`; -1: a released version, which does not say so. `voters`: those
-    of the last configuration that it knows to be committed, at `configuration_index`, and of all newer ones.
+    The voter's log ends at `last_index` and `last_term`, which are -1 if an older release sent the message. `voters`
+    are the voters of the last configuration that it knows to be committed, at `configuration_index`, and of all newer
+    ones.
     """
 
     term: int
@@ -112,11 +117,11 @@ class VoteAnswer(msgspec.Struct, frozen=True, tag="vote_answer"):
 
 
 class AppendEntries(msgspec.Struct, frozen=True, tag="append_entries"):
-    """The entries after `previous_index`, and the commit index, from the leader of `term`. Without entries: a
-    heartbeat.
+    """The leader's message with the entries after `previous_index` and its commit index; a heartbeat if it has none.
 
-    `entries` are contiguous from previous_index + 1. `round` is the leader's read round; the answer repeats it, which
-    proves that it was given after the round began. `quiet`: it only brings the commit index, and needs no answer.
+    `entries` are contiguous from `previous_index + 1`. `round` is the leader's read round; the response repeats it,
+    which proves that it was sent after the round began. A `quiet` message only delivers the commit index and needs no
+    response.
     """
 
     term: int
@@ -130,10 +135,11 @@ class AppendEntries(msgspec.Struct, frozen=True, tag="append_entries"):
 
 
 class AppendAnswer(msgspec.Struct, frozen=True, tag="append_answer"):
-    """Accepted: the log is on disk and equal to the leader's up to `index`.
+    """A follower's response to AppendEntries or InstallSnapshot.
 
-    Refused: the entry at `index`, the message's `previous_index`, does not match. The logs may match at `hint_index`,
-    which has `hint_term` here, or before; this skips a whole term in each step. `counts` is always True.
+    If `accepted` is true, the follower's log is on disk and equal to the leader's up to `index`. Otherwise the entry at
+    `index`, the message's `previous_index`, does not match. The logs may then match at or before `hint_index`, which
+    has `hint_term` on the follower; this lets the leader skip a whole term in each step. `counts` is always True.
     """
 
     term: int
@@ -147,18 +153,18 @@ class AppendAnswer(msgspec.Struct, frozen=True, tag="append_answer"):
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, tag="timeout_now"):
-    """The leader of `term` asks the receiver, whose log is complete, to start an election at once."""
+    """A request from the leader of `term` that the receiver, whose log is complete, start an election immediately."""
 
     term: int
     reply: ClassVar[None] = None
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True, tag="install_snapshot"):
-    """The leader has compacted entries that the receiver lacks: it needs a snapshot that ends at `index` or later.
+    """The leader's notice that it has compacted entries that the receiver lacks, so the receiver needs a snapshot.
 
-    The message is also a heartbeat. It does not contain the snapshot; the receiver downloads one from the sender.
-    Answered by AppendAnswer: accepted up to 0 until a snapshot is installed, then up to its index. `entry_term` is the
-    term of the entry at `index`.
+    The snapshot must end at `index` or later; `entry_term` is the term of the entry at `index`. The message does not
+    contain the snapshot, which the receiver downloads from the sender. It also serves as a heartbeat. The response is
+    an AppendAnswer that accepts up to index 0 until a snapshot is installed, and then up to the snapshot's index.
     """
 
     term: int
@@ -184,37 +190,40 @@ class RandomSource(Protocol):
     """The part of random.Random that randomises election timeouts."""
 
     def uniform(self, a: float, b: float, /) -> float:
-        """A random number between `a` and `b`."""
+        """Return a random number between `a` and `b`."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class RaftSettings:
-    """Times in seconds, sizes in bytes. Nodes with shorter timeouts than others would disturb them."""
+    """The timeouts (in seconds) and size limits (in bytes) of the Raft core.
+
+    All nodes should use the same timeouts, since a node with shorter ones would disrupt the others.
+    """
 
     election_timeout_s_min: float = 0.75  # several heartbeats; also how long a leader is considered alive
-    election_timeout_s_max: float = 1.5  # a store must succeed within 3 s of the leader's death
-    election_delay_s: float = 0.0  # a witness leaves elections to the others, if one of them can win
+    election_timeout_s_max: float = 1.5  # an upload must succeed within 3 s of the leader's death
+    election_delay_s: float = 0.0  # extra delay for a witness, so that full nodes campaign first
     heartbeat_s: float = 0.15
     entries_bytes_max: int = 128 * KIB  # entries in one AppendEntries; a larger entry is sent alone
-    passed_bytes_min: int = 16 * KIB  # smaller entries are not passed on by far members
-    wait_beats: int = 10  # heartbeats until a follower that gets nothing from others asks the leader
-    alone_beats: int = 400  # and for how many it then gets everything from the leader
-    window_messages: int = 16  # unanswered AppendEntries with entries to one follower
+    passed_bytes_min: int = 16 * KIB  # smaller entries are not forwarded between high-latency members
+    wait_beats: int = 10  # heartbeats to wait for forwarded entries before the leader sends them directly
+    alone_beats: int = 400  # heartbeats for which the leader then sends everything directly
+    window_messages: int = 16  # unacknowledged AppendEntries with entries, per follower
     recent_bytes_max: int = 4 * MIB  # durable entries kept in memory; older ones are fetched
     apply_bytes_max: int = 4 * MIB  # entries to apply in one Ready; a larger entry is returned alone
 
     def __post_init__(self) -> None:
         if not 0 < 2 * self.heartbeat_s <= self.election_timeout_s_min < self.election_timeout_s_max:
-            raise ValueError("want two heartbeats within the shortest election timeout, and a spread above it")
+            raise ValueError("the minimum election timeout must span two heartbeats and be less than the maximum")
 
 
 @dataclass(frozen=True, slots=True)
 class HardState:
-    """The highest term seen and this node's vote in it. Must survive a crash, as the entries must.
+    """The Raft state that must survive a crash, like the entries: the highest term seen and this node's vote in it.
 
-    `whole_from`: this node may have lost entries that it had acknowledged, until its last entry is of this term or a
-    later one.
+    `whole_from` is set after data loss: the node may lack entries that it had acknowledged until its last entry is of
+    this term or a later one.
     """
 
     term: int = 0
@@ -224,11 +233,11 @@ class HardState:
 
 @dataclass(frozen=True, slots=True)
 class LogStart:
-    """The log on disk at the start of the core.
+    """A description of the log on disk, from which the Raft core starts.
 
-    `terms` lists the start of each term: ((first index, term), …), ascending; empty for an empty log. `before_term` is
-    the term of the entry before `first_index` (0 if the log was never compacted). `voters_before`: if entries were
-    certainly lost, all that may have voted then.
+    `terms` lists the start of each term as ((first index, term), …) in ascending order, and is empty for an empty log.
+    `before_term` is the term of the entry before `first_index`, or 0 if the log was never compacted. `voters_before` is
+    set if entries were certainly lost, and contains all nodes that may have been voters then.
     """
 
     first_index: int = 1
@@ -241,10 +250,10 @@ class LogStart:
 
 @dataclass(frozen=True, slots=True)
 class Fetch:
-    """A request to read the entries `low` … `high` (inclusive) from disk.
+    """A request from the Raft core to read the entries `low` to `high` (inclusive) from disk.
 
-    Answer with `Raft.entries_read(fetch, entries, now)`: contiguous from `low`, at least one, as many as fit in
-    `bytes_max`. `node` is the follower that needs them; None: they are to be applied.
+    Respond with `Raft.entries_read(fetch, entries, now)`. The entries must be contiguous from `low`: as many as fit in
+    `bytes_max`, but at least one. `node` is the follower that needs them, or None if they are to be applied locally.
     """
 
     node: bytes | None
@@ -255,10 +264,10 @@ class Fetch:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotWanted:
-    """The leader `source` has compacted entries up to `index` that this node lacks: download a snapshot.
+    """A request from the Raft core to download a snapshot from `source`, which has compacted its log up to `index`.
 
-    Repeated with each message from the leader; one download at a time is enough. `term`: that of the entry at `index`;
-    0: the source knows it.
+    It is repeated with each message from the leader; one download at a time is enough. `term` is the term of the entry
+    at `index`, or 0 if the source already knows it.
     """
 
     source: bytes
@@ -268,18 +277,21 @@ class SnapshotWanted:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotPlace:
-    """The position of a snapshot in the log: its last entry, and the configuration in force there."""
+    """The position of a snapshot in the log: its last entry, and the configuration in effect there."""
 
     index: int
     term: int
     configuration: Configuration
-    configuration_index: int  # the index of its entry; 0: there is none
+    configuration_index: int  # log index of that configuration; 0 if it has no entry
     keeps_tail: bool = False  # in a Ready: keep the log entries after `index`
 
 
 @dataclass(frozen=True, slots=True)
 class Envelope:
-    """A message and its recipient. `then`: the members to which it is passed on, if it is one of those."""
+    """An outgoing Raft message and its recipient.
+
+    `then` is None for a direct message. For a forwarded message, it lists the members that get it after `to`, in order.
+    """
 
     to: bytes
     message: RaftMessage
@@ -288,7 +300,7 @@ class Envelope:
 
 @dataclass(frozen=True, slots=True)
 class ReadIndex:
-    """A confirmed read: everything acknowledged before the request is at or below `index`."""
+    """A confirmed read. Every write that was acknowledged before the read was requested is at or below `index`."""
 
     context: int
     index: int
@@ -296,7 +308,7 @@ class ReadIndex:
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """The leader as known to this node; None if unknown."""
+    """This node's term and role, and the leader that it knows of (None if unknown)."""
 
     term: int
     role: Role
@@ -305,10 +317,10 @@ class Leadership:
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """The work for the caller, in the order of the fields. Falsy if there is none; its `number` is then 0.
+    """A batch of work that the Raft core hands to its caller, to be done in the order of the fields.
 
-    `snapshot` comes before all other writes: it replaces the applied state, and the log on disk then starts after it.
-    `entries` replace everything on disk from the first of them on.
+    An empty Ready is falsy and has `number` 0. `snapshot` comes before all other writes: it replaces the applied state,
+    and the log on disk then starts after it. `entries` replace everything on disk from their first index on.
     """
 
     number: int
@@ -327,7 +339,7 @@ class Ready:
 
     @property
     def must_persist(self) -> bool:
-        """There is something to write."""
+        """Whether this Ready contains anything to write to disk."""
         return self.hard_state is not None or bool(self.entries) or self.snapshot is not None
 
     def __bool__(self) -> bool:
@@ -340,5 +352,5 @@ class FollowerProgress:
 
     node: bytes
     match_index: int  # it has the log up to here on disk
-    heard_at: float  # its last answer, or the beginning of the term
+    heard_at: float  # time of its last response, or the beginning of the term
     needs_snapshot: bool  # it lacks entries that were compacted here

@@ -1,8 +1,8 @@
-"""Which part of the log a witness may forget, and where it begins if entries are missing.
+"""Log compaction on a witness: which entries it may discard, and where its log may restart if it lacks entries.
 
-A witness keeps each entry until every full voter has it on disk. Then it can bring up to date whichever of them
-returns, even if the other one is lost. Only committed entries count: another leader may replace the others, and a node
-that has 60 entries then lacks some of those that are committed up to 60.
+A witness keeps each entry until every voting full node has it on disk. It can then bring whichever full node returns up
+to date, even if the other is lost. Only committed entries count, because another leader may replace uncommitted ones: a
+node whose log has 60 entries may then lack some of the entries that are committed up to index 60.
 """
 
 from __future__ import annotations
@@ -14,16 +14,17 @@ from dfs_core.model.raft_types import SnapshotPlace
 
 
 def committed_here(raft: Raft) -> int:
-    """The newest committed entry that this node has on disk, with all before it."""
+    """Return the index up to which this node's log is both committed and on disk."""
     return min(raft.commit_index, raft.durable_index)
 
 
 def shared_place(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> SnapshotPlace | None:
-    """As the leader: the newest committed entry that each voter among `full` has on disk. None: there is none.
+    """Return the newest committed entry that every voter in `full` has on disk, or None. Call it on the leader.
 
-    A witness that votes and lacks entries which are no longer in this log may begin with the first one that is, even if
-    another full voter is away: what it lacks was committed without it, so by every full voter. One that does not vote
-    yet has no part in this: the entries that a full voter lacks may be on another witness only.
+    A voting witness that needs entries which this log has compacted may restart at this log's first entry, even if
+    another full voter is offline: the entries that it lacks were committed without it, so every full voter has them.
+    This does not apply to a witness that does not vote yet, since the entries that a full voter lacks may be only on
+    another witness.
     """
     followers = raft.progress()
     reached = {each.node: each.match_index for each in followers} | {raft.node: raft.durable_index}
@@ -38,15 +39,18 @@ def shared_place(raft: Raft, full: AbstractSet[bytes], witness: bytes) -> Snapsh
 
 
 class WitnessCompaction:
-    """What a witness knows of the full voters, which may be on by turns and never meet."""
+    """A witness's record of how far each full voter has the committed log, which determines what it may discard.
+
+    The witness tracks this itself, because the full nodes may be online in turns and never see each other.
+    """
 
     def __init__(self) -> None:
         self._reached: dict[bytes, int] = {}
 
     def hear(self, leader: bytes, committed: int) -> None:
-        """`leader` has every committed entry up to there on disk."""
+        """Record that `leader` has every committed entry up to index `committed` on disk."""
         self._reached[leader] = max(committed, self._reached.get(leader, 0))
 
     def last(self, full: AbstractSet[bytes], shared: int) -> int:
-        """The last entry that no voter among `full` lacks. `shared`: as far as the leader knows."""
+        """Return the last index that every voter in `full` has on disk. `shared` is the leader's view of it."""
         return max(shared, min((self._reached.get(voter, 0) for voter in full), default=0))

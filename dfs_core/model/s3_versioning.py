@@ -1,28 +1,31 @@
-"""Versioning of buckets in S3: what the entry of a bucket's folder says about it, and which versions S3 shows.
+"""S3 bucket versioning: which versions of a key have an S3 version id, and which are visible through S3.
 
-Each change of a bucket writes a new version of this entry. Versions are numbered in the order of the log, so one that
-is newer than the entry which enabled versioning has an id of its own. All others have the id "null", and S3 knows only
-the newest of these.
+A bucket's settings are attributes of its folder entry, and each change writes a new version of that entry. Versions are
+numbered in log order, so an object version has its own id if it is newer than the entry that enabled versioning. All
+other versions have the id "null", and S3 shows only the newest of them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-STATUS, SPANS, CREATED = "dfs-versioning", "dfs-versioned", "dfs-created"  # attributes of the entry
-DOCUMENT = "dfs-document-"  # before the name of what else is set for a bucket, such as its policy and lifecycle rules
+STATUS, SPANS, CREATED = "dfs-versioning", "dfs-versioned", "dfs-created"  # attribute names of the bucket's entry
+DOCUMENT = "dfs-document-"  # prefix of attributes with other bucket configuration, such as policy and lifecycle rules
 ENABLED = "Enabled"
-Spans = tuple[tuple[int, int], ...]  # the numbers between which versions got an id
+Spans = tuple[tuple[int, int], ...]  # ranges of version numbers during which versioning was enabled
 _ALWAYS = 2**63
 
 
 def has_rules(attributes: Iterable[str]) -> bool:
-    """Whether the entry of a bucket says more than that it exists."""
+    """Return whether the attribute names of a bucket's entry include any configuration, such as versioning."""
     return any(name in (STATUS, SPANS) or name.startswith(DOCUMENT) for name in attributes)
 
 
 def spans_of(attributes: Mapping[str, str], entry: int) -> Spans:
-    """`entry`: the number of the entry's version that has these attributes."""
+    """Return the ranges of version numbers during which a bucket had versioning enabled.
+
+    `attributes` belong to the bucket's entry, and `entry` is that entry's version number.
+    """
     spans = []
     for span in attributes.get(SPANS, "").split():
         first, _, last = span.partition("-")
@@ -33,12 +36,15 @@ def spans_of(attributes: Mapping[str, str], entry: int) -> Spans:
 
 
 def has_id(spans: Spans, number: int) -> bool:
-    """Whether a version has an id of its own."""
+    """Return whether version `number` was stored while versioning was enabled, and so has its own S3 version id."""
     return any(first < number < last for first, last in spans)
 
 
 def visible(spans: Spans, versions: Iterable[tuple[int, bool]]) -> set[int]:
-    """The numbers of a key's versions that S3 shows. `versions`: number and whether it is a removal, newest first."""
+    """Return the numbers of the versions of a key that are visible through S3.
+
+    `versions` are (number, is tombstone) pairs, newest first.
+    """
     found: set[int] = set()
     null_seen = False
     for number, removed in versions:
@@ -46,6 +52,6 @@ def visible(spans: Spans, versions: Iterable[tuple[int, bool]]) -> set[int]:
             found.add(number)
         elif not null_seen:
             null_seen = True
-            if not removed or (spans and number > spans[0][0]):  # earlier removals left no marker
+            if not removed or (spans and number > spans[0][0]):  # deletions before versioning leave no delete marker
                 found.add(number)
     return found

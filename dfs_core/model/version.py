@@ -1,6 +1,6 @@
-"""Versions of a key in the catalog.
+"""The catalog's record of one version of a key.
 
-Most commands of the command line load this module, so it imports little.
+Most CLI commands load this module, so keep its imports few.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ _KINDS = (stat.S_IFREG, stat.S_IFLNK, stat.S_IFDIR)
 
 
 def stored_mode(mode: int) -> int:
-    """The part of a file's `st_mode` that a version stores: the permissions, and the type of anything but a plain file.
+    """Return the part of `st_mode` that a version stores: the permissions, plus the type for a symlink or directory.
 
-    A plain file without permissions is stored with its type, since mode 0 means "unknown".
+    A regular file without any permissions also keeps its type, since mode 0 means "unknown".
     """
     permissions, kind = mode & 0o7777, mode & 0o170000
     if kind not in _KINDS or (kind == stat.S_IFREG and permissions):
@@ -24,12 +24,12 @@ def stored_mode(mode: int) -> int:
 
 
 class Version(msgspec.Struct, frozen=True):
-    """A version of a key in the catalog: stored content, or a tombstone, which marks the key as removed.
+    """A version of a key in the catalog: either stored content, or a tombstone that marks the key as removed.
 
-    Versions are numbered through the whole cluster in log order, so the higher number is always the later decision. The
-    newest version of a key is the current one. Ids are raw bytes. `head` is the encrypted head of the manifest; it is
-    empty for tombstones and in listings. `stored_ms` is the storing node's wall clock, for display; `log_ms` is log
-    time, which retention uses.
+    Versions are numbered across the whole cluster in log order, so a higher number is always later. The newest version
+    of a key is the current one. Ids are raw bytes. `head` is the encrypted head of the manifest, and is empty for
+    tombstones and in listings. `stored_ms` is the storing node's wall clock time, for display. `log_ms` is log time,
+    which retention uses.
     """
 
     key: str
@@ -44,15 +44,16 @@ class Version(msgspec.Struct, frozen=True):
     page_count: int
     content_token: bytes  # keyed hash of the whole file; empty for a tombstone
     stored_by: bytes  # node id; empty for a tombstone
-    index: int  # of its log entry
+    index: int  # index of its log entry
     log_ms: int
     head: bytes = b""
 
 
 class VersionsLost(msgspec.Struct, frozen=True, order=True):
-    """Numbers of versions that were lost before a recovery: nobody has removed them.
+    """A range of version numbers that were lost in a recovery, as opposed to removed by a user.
 
-    Versions up to `kept` are older. 0: the owner has chosen an older state, so these count as newer.
+    Versions up to number `kept` are older than the lost ones. `kept` is 0 if the owner chose to restore an older
+    snapshot; all restored versions then count as newer.
     """
 
     first: int

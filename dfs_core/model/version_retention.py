@@ -1,17 +1,17 @@
-"""Which versions of a key are kept, in log time.
+"""The retention policy: which versions of a key are kept. Ages are measured in log time.
 
-The rules, the strongest first:
+The rules, in order of precedence:
 
-1. The current version stays.
-2. A tombstone that is `removed_ms` old is deleted with all older versions. Until then it stays.
-3. The newest `versions` contents stay, whatever their age.
-4. Versions younger than `age_ms` stay. If a key has more than THINNED_ABOVE of them, those with the least time between
-   their two neighbours are deleted, so the history is dense where it is young and sparse where it is old.
-5. The version that was current `age_ms` ago stays, so that the states of all later moments are complete.
+1. The current version is kept.
+2. A tombstone is kept until it is `removed_ms` old, and is then deleted together with all older versions.
+3. The newest `versions` versions with content are kept, whatever their age.
+4. Versions younger than `age_ms` are kept. If a key has more than THINNED_ABOVE of them, the versions with the least
+   time between their two neighbours are deleted, so that recent history is dense and old history is sparse.
+5. The version that was current `age_ms` ago is kept, so that every later point in time can be restored completely.
 
-Rule 4 never deletes the oldest version, the newest tombstone, or what rules 1 and 3 keep. Rule 5 holds for what is
-proposed (`due`). It is not checked when a log entry is applied, since all nodes must apply it alike and older releases
-do not know the rule.
+Rule 4 never deletes the oldest version, the newest tombstone, or a version that rule 1 or 3 keeps. Rule 5 applies when
+deletions are proposed (`deletable`). It is not checked when a log entry is applied, since all nodes must apply the
+entry in the same way and older releases do not know the rule.
 """
 
 from __future__ import annotations
@@ -40,51 +40,52 @@ class Policy(NamedTuple):
 
     @classmethod
     def of(cls, settings: Mapping[str, int]) -> Policy:
-        """The policy in the cluster's settings, which include the defaults."""
+        """Build the policy from the cluster's settings, which must include the defaults."""
         return cls(settings["history_versions"], settings["history_ms"], settings["removed_ms"])
 
 
 def expired(rows: Sequence[Aged], policy: Policy, now_ms: int) -> list[int]:
-    """The versions of a key that the policy does not keep at log time `now_ms`, ascending.
+    """Return the numbers of the versions that the policy does not keep at log time `now_ms`, in ascending order.
 
-    `rows`: all versions of the key, ascending. Applying the policy again to the rest gives nothing.
+    `rows` are all versions of one key, in ascending order. Applying the policy again to the remaining versions expires
+    nothing more.
     """
     if not rows:
         return []
-    ended = _ended(rows, policy, now_ms)
+    ended = _deleted_by_tombstone(rows, policy, now_ms)
     rest = rows[ended:]
-    fixed = _fixed(rest, policy)
+    fixed = _always_kept(rest, policy)
     young = [row for row in rest if row.number in fixed or now_ms - row.log_ms < policy.age_ms]
     kept = {row.number for row in _thinned(young, fixed)}
     return [row.number for row in rows if row.number not in kept]
 
 
 def deletable(rows: Sequence[Aged], policy: Policy, now_ms: int) -> list[int]:
-    """The versions that may be deleted at log time `now_ms`: as `expired`, with rule 5."""
+    """Return the `expired` versions of a key, except the version that was current `policy.age_ms` ago (rule 5)."""
     numbers = expired(rows, policy, now_ms)
     old = sum(now_ms - row.log_ms >= policy.age_ms for row in rows)
-    if old > _ended(rows, policy, now_ms):
+    if old > _deleted_by_tombstone(rows, policy, now_ms):
         numbers = [number for number in numbers if number != rows[old - 1].number]
     return numbers
 
 
-def _ended(rows: Sequence[Aged], policy: Policy, now_ms: int) -> int:
-    """How many of the oldest rows are deleted with an expired tombstone, including it."""
-    for place in range(len(rows) - 1, -1, -1):
-        if rows[place].removed and now_ms - rows[place].log_ms >= policy.removed_ms:
-            return place + 1
+def _deleted_by_tombstone(rows: Sequence[Aged], policy: Policy, now_ms: int) -> int:
+    """Return how many of the oldest rows an expired tombstone deletes, including the tombstone itself."""
+    for index in range(len(rows) - 1, -1, -1):
+        if rows[index].removed and now_ms - rows[index].log_ms >= policy.removed_ms:
+            return index + 1
     return 0
 
 
-def _fixed(rows: Sequence[Aged], policy: Policy) -> set[int]:
-    """The versions that stay whatever their age: the newest contents and the newest tombstone."""
+def _always_kept(rows: Sequence[Aged], policy: Policy) -> set[int]:
+    """Return the versions that are kept whatever their age: the newest with content, and the newest tombstone."""
     contents = [row.number for row in rows if not row.removed]
     tombstones = [row.number for row in rows if row.removed]
     return {*contents[-policy.versions :], *tombstones[-1:]}
 
 
 def _thinned(rows: Sequence[Aged], fixed: set[int]) -> list[Aged]:
-    """The rows without those that are closest to their neighbours, until at most THINNED_ABOVE are left."""
+    """Thin `rows` to at most THINNED_ABOVE by dropping those closest in time to their neighbours, except `fixed`."""
     surplus = len(rows) - THINNED_ABOVE
     if surplus <= 0:
         return list(rows)
@@ -93,22 +94,22 @@ def _thinned(rows: Sequence[Aged], fixed: set[int]) -> list[Aged]:
     after = list(range(1, last + 2))
     gone = [False] * len(rows)
 
-    def gap_ms(place: int) -> int:
-        """The time between the two neighbours of a row."""
-        return rows[min(after[place], last)].log_ms - rows[before[place]].log_ms
+    def gap_ms(index: int) -> int:
+        """Return the time between the two neighbours of a row."""
+        return rows[min(after[index], last)].log_ms - rows[before[index]].log_ms
 
-    waiting = [(gap_ms(place), place) for place in range(1, len(rows)) if rows[place].number not in fixed]
+    waiting = [(gap_ms(index), index) for index in range(1, len(rows)) if rows[index].number not in fixed]
     heapq.heapify(waiting)
     while surplus and waiting:
-        gap, place = heapq.heappop(waiting)
-        if gone[place]:
+        gap, index = heapq.heappop(waiting)
+        if gone[index]:
             continue
-        if gap != gap_ms(place):  # a neighbour was deleted meanwhile; gaps only grow
-            heapq.heappush(waiting, (gap_ms(place), place))
+        if gap != gap_ms(index):  # a neighbour was deleted since this gap was queued; gaps only grow
+            heapq.heappush(waiting, (gap_ms(index), index))
             continue
-        gone[place] = True
+        gone[index] = True
         surplus -= 1
-        after[before[place]] = after[place]
-        if after[place] <= last:
-            before[after[place]] = before[place]
-    return [row for place, row in enumerate(rows) if not gone[place]]
+        after[before[index]] = after[index]
+        if after[index] <= last:
+            before[after[index]] = before[index]
+    return [row for index, row in enumerate(rows) if not gone[index]]

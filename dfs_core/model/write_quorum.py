@@ -1,4 +1,4 @@
-"""Counts the copies of one chunk during a store."""
+"""Track the copies of one chunk during an upload, until enough nodes have it to commit."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ from dfs_core.model.ids import NodeId
 
 
 class WriteQuorum:
-    """The answers about one chunk during a store: `copies` are wanted, `needed` of them before the commit.
+    """The write quorum of one chunk during an upload: the target is `copies`, and the commit requires `needed`.
 
-    Nodes are given in placement order. `take()` returns the nodes to ask: at first as many as copies are wanted, later
-    one for each that failed. Transfers in progress continue after `needed` successes, and resync makes the copies that
-    are still missing. A success after a failure, usually a timeout, counts.
+    Nodes are given in placement order. `take()` returns the nodes to send the chunk to: at first `copies` nodes, later
+    one more for each failure. Transfers in progress continue after `needed` successes, and resync makes any copies that
+    are still missing. A success counts even after a failure of the same node, which is usually a timeout.
     """
 
     def __init__(self, nodes: Sequence[NodeId], *, copies: int, needed: int) -> None:
         if needed < 1 or copies < 0:
-            raise ValueError(f"cannot count {needed} of {copies} copies")
+            raise ValueError(f"invalid write quorum: {needed} of {copies} copies")
         self.copies, self.needed = max(copies, needed), needed
         self._untried = list(dict.fromkeys(nodes))
-        self._asked: set[NodeId] = set()
+        self._in_progress: set[NodeId] = set()
         self._holding: dict[NodeId, None] = {}  # in the order of success
         self._failures: dict[NodeId, Exception] = {}
 
     @property
     def is_enough(self) -> bool:
-        """Whether the version can be committed, as far as this chunk is concerned."""
+        """Whether enough nodes have this chunk on disk for the version to be committed."""
         return len(self._holding) >= self.needed
 
     @property
@@ -40,32 +40,36 @@ class WriteQuorum:
         return self._failures
 
     def take(self) -> tuple[NodeId, ...]:
-        """The nodes to ask now, best first, each only once. Empty if enough are being asked or none is left."""
-        count = self.copies - len(self._holding) - len(self._asked)
+        """Return the next nodes to send the chunk to, best first, and mark them as in progress.
+
+        Each node is returned only once. The result is empty if enough nodes are in progress or done, or if none is
+        left.
+        """
+        count = self.copies - len(self._holding) - len(self._in_progress)
         taken = self._untried[: max(0, count)]
         del self._untried[: len(taken)]
-        self._asked.update(taken)
+        self._in_progress.update(taken)
         return tuple(taken)
 
     def succeed(self, node: NodeId) -> None:
-        """`node` has the chunk on disk. Reporting this twice counts once."""
+        """Record that `node` has the chunk on disk. Reporting this twice counts once."""
         self._forget(node)
         self._holding[node] = None
 
     def fail(self, node: NodeId, error: Exception) -> None:
-        """`node` could not store the chunk, or is out or removed: another one may be asked."""
+        """Record that `node` could not store the chunk, or is out or removed, so that `take` returns another node."""
         self._forget(node)
         self._failures[node] = error
 
     def again(self, nodes: Sequence[NodeId]) -> None:
-        """These nodes can be asked again, after all others."""
+        """Make these nodes available to `take` again, after all untried nodes."""
         for node in nodes:
-            if node not in self._holding and node not in self._asked and node not in self._untried:
+            if node not in self._holding and node not in self._in_progress and node not in self._untried:
                 self._failures.pop(node, None)
                 self._untried.append(node)
 
     def _forget(self, node: NodeId) -> None:
-        self._asked.discard(node)
+        self._in_progress.discard(node)
         self._holding.pop(node, None)
         self._failures.pop(node, None)
         if node in self._untried:

@@ -1,4 +1,4 @@
-"""Arbitrary and mangled bytes into the frame decoder and into a whole connection: an error or frames, nothing else."""
+"""Feed random and corrupted bytes to the frame decoder and a whole connection: the result is frames or an error."""
 
 import contextlib
 import json
@@ -76,7 +76,7 @@ def test_a_connection_takes_any_bytes(data, open_, step):
 
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32))
-def test_mangled_frames_end_in_an_error_at_most_and_whole_is_byte_by_byte(seed):
+def test_mangled_frames_give_the_same_result_whole_and_byte_by_byte(seed):
     rng = random.Random(seed)
     wire = mangled(rng)
     outcomes = []
@@ -98,8 +98,8 @@ def test_mangled_frames_end_in_an_error_at_most_and_whole_is_byte_by_byte(seed):
     ]
 
 
-def test_claims_cost_no_memory():
-    """Headers that promise much and bring nothing, on many exchanges: one frame's worth of memory at most."""
+def test_announced_sizes_allocate_no_memory():
+    """Headers that announce large payloads but deliver none, on many exchanges, cost at most one frame of memory."""
     connection = greeted()
     for number in range(200):
         request = encode_frame(

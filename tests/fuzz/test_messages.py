@@ -1,4 +1,4 @@
-"""Arbitrary and mangled bytes into the message and HELLO decoders: a value or our error, and little memory."""
+"""Feed random and corrupted bytes to the message and HELLO decoders: a value or a dfs error, with little memory."""
 
 import contextlib
 import json
@@ -59,7 +59,7 @@ def test_a_mangled_message_is_a_message_or_refused(name, seed):
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("claim", ["dd", "df", "c6", "db"])
 @pytest.mark.parametrize("size", ["0001ffff", "007fffff", "7fffffff", "ffffffff"])
-def test_a_claim_of_size_costs_no_memory(name, claim, size):
+def test_an_announced_size_allocates_no_memory(name, claim, size):
     data = bytes.fromhex(claim + size)
     tracemalloc.start()
     try:

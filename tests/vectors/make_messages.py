@@ -1,7 +1,7 @@
-"""Bring messages.json up to date: `python tests/vectors/make_messages.py`, from the project's folder.
+"""Update messages.json. Run `python tests/vectors/make_messages.py` from the project's root directory.
 
-A message that has no vector gets one, a new field of an old message gets a value, and the bytes are encoded anew. What
-stays is the fields that were there: a message that was not touched has the same bytes as before, or a test says so.
+A message without a vector gets one, a new field of an existing message gets a value, and the bytes are encoded again.
+Existing fields keep their values, so an unchanged message has the same bytes as before; otherwise a test fails.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""Write records.json anew: `python tests/vectors/make_records.py`. Only when the format changes, with a new version."""
+"""Regenerate records.json: `python tests/vectors/make_records.py`. Only for a new version of the format."""
 
 import json
 from pathlib import Path
@@ -12,8 +12,8 @@ SAID = [b"", b"a", b"a", bytes(range(256))]
 def main() -> None:
     records = {}
     for side, dialled in (("dialler", True), ("listener", False)):
-        writer, room = RecordWriter(SECRET, dialled=dialled), memoryview(bytearray(1000))
-        records[side] = [{"says": data.hex(), "record": writer.seal(data, room).hex()} for data in SAID]
+        writer, buffer = RecordWriter(SECRET, dialled=dialled), memoryview(bytearray(1000))
+        records[side] = [{"says": data.hex(), "record": writer.seal(data, buffer).hex()} for data in SAID]
     content = {"secret": SECRET.hex(), **records}
     Path(__file__).with_name("records.json").write_text(json.dumps(content, indent=1) + "\n")
 

@@ -26,7 +26,7 @@ CHECKED = {  # section of the document → the tests of what it states
         "test_a_secret_that_others_can_access_is_refused_with_the_chmod_command",
         "test_listed_full_nodes_exchange_secrets",
         "test_a_missing_epoch_is_named_in_the_error",
-        "test_a_content_token_is_found_under_the_epoch_of_its_store",
+        "test_a_content_token_is_found_under_the_epoch_of_its_upload",
         "test_no_repr_and_no_error_shows_a_secret",
         "test_sealed_bytes_and_errors_contain_neither_plain_text_nor_secrets",
         "test_no_repr_shows_the_private_key",

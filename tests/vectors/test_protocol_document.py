@@ -49,8 +49,8 @@ def test_the_bounds_of_a_frame_are_those_in_the_table(kind):
     fewest, most = (int(bound.replace(",", "")) for bound in (size.split(" to ") * 2)[:2])
     id_ = 0 if KINDS[str(kind.value)][3] == "0" else 1
     flags = 1 if kind is Kind.MESSAGE else 0
-    for good in (fewest, most):
-        assert parse_header(encode_header(kind, flags, id_, good)).size == good
+    for valid in (fewest, most):
+        assert parse_header(encode_header(kind, flags, id_, valid)).size == valid
     for bad in {fewest - 1, most + 1}:
         if bad >= 0:
             with pytest.raises(RemoteProtocolError):

@@ -26,7 +26,7 @@ def test_one_key_has_one_certificate():
 def test_a_certificate_signed_by_somebody_else_or_of_another_kind_is_refused():
     private, other = Ed25519PrivateKey.from_private_bytes(b"a" * 32), Ed25519PrivateKey.from_private_bytes(b"b" * 32)
     for change in ({"signer": other}, {"issuer": "y"}, {"signer": other, "issuer": "y"}):
-        with pytest.raises(InvalidInput, match="owner signed"):
+        with pytest.raises(InvalidInput, match="valid self-signed"):
             node_id_of_certificate(certificate_of(private, **change))
     with pytest.raises(InvalidInput, match="not a certificate of an Ed25519 key"):
         node_id_of_certificate(certificate_of(ec.generate_private_key(ec.SECP256R1())))

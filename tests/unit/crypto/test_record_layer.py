@@ -1,4 +1,4 @@
-"""A lane's records: in their order and their direction they open, and in no other way."""
+"""A lane's encrypted records decrypt only in their original order and direction."""
 
 import pytest
 from hypothesis import example, given
@@ -13,8 +13,8 @@ SECRET = b"s" * 32
 
 def sealed(*said: bytes, dialled: bool = True) -> list[bytearray]:
     writer = RecordWriter(SECRET, dialled=dialled)
-    room = memoryview(bytearray(RECORD_BYTES_MAX + OVERHEAD_BYTES))
-    return [bytearray(writer.seal(data, room)) for data in said]
+    buffer = memoryview(bytearray(RECORD_BYTES_MAX + OVERHEAD_BYTES))
+    return [bytearray(writer.seal(data, buffer)) for data in said]
 
 
 def opened(reader: RecordReader, record: bytearray) -> bytes:

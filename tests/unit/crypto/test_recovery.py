@@ -90,7 +90,7 @@ def test_any_single_wrong_letter_is_detected():
             read = RecoverySheet.parse(code[:at] + wrong + code[at + 1 :])
         except InvalidInput:
             continue
-        assert read == SHEET, f"letter {at} changed the secret and nobody noticed"
+        assert read == SHEET, f"letter {at} changed the secret undetected"
 
 
 @example("a" * 8)
@@ -192,7 +192,7 @@ def test_a_pointer_of_a_later_generation_is_always_newer():
     ],
     ids=["another letter", "two swapped", "one missing", "a digit instead", "several digits", "everything"],
 )
-def test_a_typing_mistake_is_named_with_its_place(mistake, where):
+def test_a_typing_mistake_is_reported_with_its_position(mistake, where):
     lines = SHEET.text().splitlines()
     typed = lines[3].strip()
     lines[3] = mistake(typed)

@@ -1,4 +1,4 @@
-"""Sealed chunks and manifest parts: nothing shows, nothing can be changed, and no secret seals two texts."""
+"""Sealed chunks and manifest parts: no plaintext leaks, tampering is detected, and no secret is reused."""
 
 import pytest
 from blake3 import blake3
@@ -108,7 +108,7 @@ def test_a_chunk_opens_with_its_own_secret_epoch_cluster_and_length_only():
 
 @pytest.mark.parametrize("size", [0, CHUNK_BYTES_MAX + 1])
 def test_an_invalid_chunk_length_is_not_sealed(size):
-    with pytest.raises(ValueError, match="a padded chunk has"):
+    with pytest.raises(ValueError, match="a padded chunk must have"):
         seal(bytes(size), secrets=SECRETS, epoch=1, cluster_id=HOME)
 
 
@@ -167,7 +167,7 @@ def test_sealing_two_texts_as_the_same_part_uses_two_secrets(monkeypatch):
     assert len(set(used)) == len(set(sealed)) == 4
 
 
-def test_a_content_token_is_found_under_the_epoch_of_its_store():
+def test_a_content_token_is_found_under_the_epoch_of_its_upload():
     content_hash = blake3(CANARY).digest()
     tokens = content_tokens(content_hash, SECRETS)
     assert tokens == (content_token(content_hash, SECRETS, 2), content_token(content_hash, SECRETS, 1))

@@ -1,4 +1,4 @@
-"""The secret tree: what is derived, what is kept, and that none of it shows."""
+"""The cluster secrets: derivation, the stored document, and that no repr or error reveals a secret."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Commands of the log that are damaged, cut short or of another version. Their bytes: tests/vectors."""
+"""Log commands that are damaged, truncated or from another release. Their encoding is tested in tests/vectors."""
 
 import json
 

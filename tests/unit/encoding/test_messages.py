@@ -32,7 +32,7 @@ def test_a_reply_is_no_request_and_no_role_may_send_it():
             assert reply in ALL_MESSAGES
             assert reply.reply is None
             assert senders_of(reply) == frozenset()
-            assert senders_of(kind), f"{kind.__name__}: a request that nobody may send"
+            assert senders_of(kind), f"{kind.__name__}: a request that no role may send"
 
 
 def test_optional_request_fields_have_harmless_defaults():

@@ -1,4 +1,4 @@
-"""When people are told of a problem, and of its end."""
+"""When an alert is sent for a problem, and when the problem is reported as resolved."""
 
 import pytest
 
@@ -9,7 +9,7 @@ RISK = Problem("AT RISK: one copy", 120.0, "HEALTHY again", level=2)
 
 
 class Watch:
-    """Looks every ten seconds, as a node does, and notes what people are told."""
+    """Evaluates the problems every ten seconds, as a node does, and records what was reported."""
 
     def __init__(self) -> None:
         self.judge, self.now = AlertJudge(), 0.0
@@ -17,7 +17,7 @@ class Watch:
         self.sent: list[tuple[str, ...]] = []
 
     def see(self, for_s: float, **problems: Problem) -> list[tuple[str, ...]]:
-        """What is sent while these problems last."""
+        """Return the alerts that are sent while these problems last."""
         before = len(self.sent)
         for _ in range(int(for_s / 10)):
             self.now += 10
@@ -32,7 +32,7 @@ def watch() -> Watch:
     return Watch()
 
 
-def test_a_problem_is_told_once_after_its_patience_and_its_end_once(watch):
+def test_an_alert_fires_once_after_its_delay_and_resolves_once(watch):
     assert watch.see(600, nas=AWAY) == []
     assert watch.see(86_400, nas=AWAY) == [("nas is away",)]
     assert watch.see(CALM_S) == []
@@ -45,7 +45,7 @@ def test_interruptions_send_nothing_however_many_there_are(watch):
         assert watch.see(10) == []
 
 
-def test_a_problem_that_comes_and_goes_is_told_once(watch):
+def test_a_flapping_problem_is_reported_once(watch):
     watch.see(1000, nas=AWAY)
     for _ in range(50):
         watch.see(CALM_S - 10)
@@ -53,7 +53,7 @@ def test_a_problem_that_comes_and_goes_is_told_once(watch):
     assert watch.sent == [("nas is away",)]
 
 
-def test_only_a_worse_state_is_told_again(watch):
+def test_a_problem_is_reported_again_only_if_it_gets_worse(watch):
     degraded = Problem("DEGRADED: two copies", 600.0, "HEALTHY again")
     watch.see(1000, health=degraded)
     watch.see(1000, health=RISK)

@@ -1,4 +1,4 @@
-"""What is called free can be stored, whatever the nodes are."""
+"""The estimated free space can really be used, for any combination of nodes."""
 
 from random import Random
 
@@ -17,7 +17,7 @@ def member(number: int, capacity: int = 10 * GIB, *, zone: str = "", role: str =
 
 
 def stored(layout: Layout, spaces: dict[NodeId, Space], copies: int, size: int, random: Random) -> int:
-    """Store chunks as nodes do until one finds too few nodes with room."""
+    """Store chunks as nodes do, until too few nodes have free space for the next chunk."""
     own = {node: space.own_bytes for node, space in spaces.items()}
     disks = {space.disk or str(node): space.disk_bytes for node, space in spaces.items()}
     disk_of = {node: space.disk or str(node) for node, space in spaces.items()}
@@ -35,7 +35,7 @@ def stored(layout: Layout, spaces: dict[NodeId, Space], copies: int, size: int, 
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_what_is_called_free_can_be_stored(seed):
+def test_the_estimated_free_space_can_be_filled(seed):
     """Nodes of 10 GiB to 4 TiB, some of them on one disk, some on disks that other programs have filled in part."""
     random = Random(seed)
     count, copies = random.randint(1, 9), random.randint(1, 4)
@@ -52,8 +52,8 @@ def test_what_is_called_free_can_be_stored(seed):
     spaces = {each.node: Space(max(10 * GIB, int(each.capacity * random.random()))) for each in members}
     if count > 3:
         shared = [each.node for each in members[:3]]
-        room = random.randint(10 * GIB, sum(spaces[node].own_bytes for node in shared))
-        spaces |= {node: spaces[node]._replace(disk="shared", disk_bytes=room) for node in shared}
+        disk_free = random.randint(10 * GIB, sum(spaces[node].own_bytes for node in shared))
+        spaces |= {node: spaces[node]._replace(disk="shared", disk_bytes=disk_free) for node in shared}
     needed = random.randint(1, min(copies, count))
     free = fit(layout, spaces, needed).stored_bytes
     size = max(4 * MIB, free // 1_500)

@@ -1,4 +1,4 @@
-"""Cutting and padding: arithmetic that every reader and writer must share."""
+"""Chunking and padding: the arithmetic that every reader and writer must agree on."""
 
 import math
 from itertools import pairwise
@@ -44,7 +44,7 @@ def test_padding_is_padme_above_a_floor_and_costs_less_than_a_sixteenth(length):
 @pytest.mark.parametrize(
     ("error", "words", "function", "calls"),
     [
-        (ValueError, "a chunk has 1 to", padded_size, [(0,), (-1,), (CHUNK_BYTES_MAX + 1,)]),
+        (ValueError, "a chunk must have 1 to", padded_size, [(0,), (-1,), (CHUNK_BYTES_MAX + 1,)]),
         (ValueError, "cannot pad 10 bytes", pad, [(b"tea", 10)]),
         (ValueError, "no chunk", chunk_length, [(-1, MIB + 1, MIB), (2, MIB + 1, MIB)]),
         (InvalidInput, "a power of two", check_chunk_bytes, [(0,), (1,), (KIB,), (MIB + 1,), (3 * MIB,), (16 * MIB,)]),
@@ -79,7 +79,7 @@ def test_padding_in_a_reused_buffer_clears_old_bytes_without_a_copy():
 
 
 @pytest.mark.parametrize("make", [bytes, memoryview, bytearray])
-def test_a_buffer_without_room_for_padding_is_copied(make):
+def test_a_buffer_too_short_for_padding_is_copied(make):
     text = make(b"tea")
     padded = pad(text, 3)
     assert bytes(padded) == b"tea" + bytes(TAIL_BYTES_MIN - 3)

@@ -1,4 +1,4 @@
-"""What is said to: could the vaults alone restore everything?"""
+"""The audit of chunk copies, the health state derived from it, and whether the vaults could restore the cluster."""
 
 from dataclasses import replace
 from random import Random
@@ -66,15 +66,15 @@ def test_a_cluster_with_all_nodes_and_copies_is_healthy_without_reasons():
         (counted({3: 9, 2: 1}), DEGRADED, "1 chunk has 2 of 3 copies"),
         (counted({3: 9, 2: 1200}), DEGRADED, "1,200 chunks have 2 of 3 copies"),
         (counted({1: 2, 2: 1}), AT_RISK, "2 chunks have 1 of 3 copies"),
-        (counted({0: 2, 3: 1}, absent=2), AT_RISK, "2 chunks have no copy that can be reached"),
+        (counted({0: 2, 3: 1}, absent=2), AT_RISK, "2 chunks have no reachable copy"),
         (counted({0: 2, 3: 1}, lost=2), LOST, "2 chunks have no copy anywhere"),
         (Totals(found={3: 9, 4: 1}, surplus=1), HEALTHY, ""),
         (counted({3: 9, 2: 1}, copies=2), HEALTHY, ""),
         (counted({3: 9, 1: 1}, copies=2), AT_RISK, "1 chunk has 1 of 2 copies"),
         (counted({4: 9, 3: 1}, copies=4), DEGRADED, "1 chunk has 3 of 4 copies"),
-        (Totals(found={1: 9}, single=["Films", "Podcasts"]), HEALTHY, "lost with its disk: Films, Podcasts"),
+        (Totals(found={1: 9}, single=["Films", "Podcasts"]), HEALTHY, "a disk failure loses files: Films, Podcasts"),
         (Totals(found={3: 9}, left=4), HEALTHY, ""),  # moved, not missing
-        (Totals(uncounted_buckets=96), DEGRADED, "4,000 of 4,096 buckets"),
+        (Totals(uncounted_buckets=96), DEGRADED, "4,000 of 4,096 partitions"),
     ],
 )
 def test_each_count_decides_the_state_and_is_given_as_a_reason(totals, state, words):
@@ -87,7 +87,7 @@ def test_the_worst_finding_decides_the_state_and_all_are_given_as_reasons():
     state, reasons = judged(counted({0: 3, 1: 1, 2: 1}, lost=1, absent=2), reachable=NODES[:3])
     assert state == LOST
     away = f"1 of 4 nodes cannot be reached: {NAMES[3]}"
-    for words in ("no copy anywhere", "can be reached", "1 of 3", "2 of 3", away):
+    for words in ("no copy anywhere", "no reachable copy", "1 of 3", "2 of 3", away):
         assert words in reasons
 
 
@@ -101,7 +101,10 @@ def test_an_absent_node_degrades_the_cluster_unless_it_has_no_capacity():
 
 def test_a_cluster_that_replaced_the_copies_of_an_out_node_is_healthy_and_names_it():
     layout = replace(LAYOUT, members=(*LAYOUT.members[:3], member(3, "out")))
-    assert judged(layout=layout, reachable=NODES[:3]) == (HEALTHY, f"out, and made up for by others: {NAMES[3]}")
+    assert judged(layout=layout, reachable=NODES[:3]) == (
+        HEALTHY,
+        f"out, with their copies made up for by others: {NAMES[3]}",
+    )
 
 
 def test_operators_and_removed_members_do_not_count_as_absent():
@@ -113,15 +116,15 @@ def test_operators_and_removed_members_do_not_count_as_absent():
 def test_a_node_without_an_inventory_or_behind_the_log_is_named():
     state, reasons = judged(counting=NODES[:3])
     assert state == DEGRADED
-    assert f"not told yet what they hold: {NAMES[3]}" in reasons
+    assert f"have not reported their chunks yet: {NAMES[3]}" in reasons
     state, (reason,) = judge_cluster(WELL, LAYOUT, NODES, NODES, behind=NODES[3:])
     assert state == DEGRADED
-    assert f"not catching up with what was stored: {NAMES[3]}" in reason
+    assert f"not catching up with the cluster's log: {NAMES[3]}" in reason
 
 
 @pytest.mark.parametrize(("state", "is_there"), [("joined", False), ("out", False), ("draining", True), ("out", True)])
 def test_fewer_copies_are_never_advised_while_another_node_may_have_some(state, is_there):
-    """Who followed that would have the copies deleted when the node is back."""
+    """A user who followed that advice would have the copies deleted when the node returns."""
     layout = replace(LAYOUT, members=(member(0), member(1, state)), copies=2)
     reachable = NODES[: 1 + is_there]
     _, reasons = judged(Totals(found={1: 5}, under=5, stored=True), layout, reachable, reachable)
@@ -130,7 +133,7 @@ def test_fewer_copies_are_never_advised_while_another_node_may_have_some(state, 
 
 
 @pytest.mark.parametrize(
-    ("nodes", "state", "takers"), [(1, AT_RISK, "1 node takes"), (2, DEGRADED, "2 nodes take"), (3, HEALTHY, "nobody")]
+    ("nodes", "state", "takers"), [(1, AT_RISK, "1 node stores"), (2, DEGRADED, "2 nodes store"), (3, HEALTHY, "none")]
 )
 def test_a_cluster_with_files_and_fewer_nodes_than_copies_is_not_healthy(nodes, state, takers):
     few = Layout(7, tuple(member(number, "joined" if number < nodes else "removed") for number in range(4)), 3)
@@ -138,7 +141,7 @@ def test_a_cluster_with_files_and_fewer_nodes_than_copies_is_not_healthy(nodes, 
     for totals in (chunks, Totals(stored=True)):  # files of some KiB have no chunks
         found, reasons = judged(totals, few, NODES[:nodes])
         assert found == state
-        assert (f"3 copies are wanted and {takers} chunks" in reasons) == (nodes < 3)
+        assert (f"the target is 3 copies, but {takers} chunks" in reasons) == (nodes < 3)
         assert (f"'dfs-core settings copies {nodes}'" in reasons) == (nodes < 3)
     assert judged(Totals(), few, NODES[:nodes]) == (HEALTHY, "")
     assert judged(chunks, replace(few, copies=nodes), NODES[:nodes]) == (HEALTHY, "")
@@ -206,7 +209,7 @@ def world() -> World:
     return World()
 
 
-def test_a_bucket_without_findings_counts_all_copies_and_sends_no_tasks(world):
+def test_a_partition_without_findings_counts_all_copies_and_sends_no_tasks(world):
     assert all(world.wanted.sum_of(node) == sum_of(world.held[node]) != EMPTY for node in NODES)
     assert NOTHING_WANTED.sum_of(NODES[0]) == EMPTY
     finding, advice = world.judge()
@@ -240,7 +243,7 @@ def test_a_surplus_copy_is_released_only_when_every_holder_has_its_copy(world):
     assert (advice.released, list(advice.owed)) == ({}, [placed[0]])
 
 
-def test_a_folder_with_another_number_needs_and_releases_copies_by_that():
+def test_a_folders_own_number_of_copies_decides_what_is_fetched_and_released():
     world = World()
     (fewer, _, held), (more, size, few) = world.placed(0), world.placed(1)
     world.wanted = expected_copies(CHUNKS, world.layout, {fewer: 2, more: 4})
@@ -252,7 +255,7 @@ def test_a_folder_with_another_number_needs_and_releases_copies_by_that():
     assert advice.released == {surplus: [(fewer, 2)]}
 
 
-def test_a_draining_node_does_not_wait_for_a_laptop_that_is_away():
+def test_a_draining_node_does_not_wait_for_a_laptop_that_is_offline():
     laptop = replace(member(3), away_ms=1)
     layout = Layout(7, (member(0), member(1), member(2, "draining"), laptop), 2)
     wanted = expected_copies(CHUNKS, layout)
@@ -279,14 +282,14 @@ def test_a_chunk_without_a_copy_is_lost_only_when_no_node_is_absent(world):
         chunks.pop(address, None)
     finding, advice = world.judge()
     assert (finding.lost, finding.absent, finding.short) == (1, 0, {address: 0})
-    assert advice.owed == {}, "there is nobody to fetch it from"
+    assert advice.owed == {}, "there is no node to fetch it from"
     away = next(node for node in NODES)
     world.counting.remove(away)
     finding, _ = world.judge()
     assert (finding.lost, finding.absent) == (0, 1)
 
 
-def test_an_unreferenced_chunk_is_unknown_and_not_surplus(world):
+def test_an_unreferenced_chunk_is_an_orphan_and_not_surplus(world):
     stray = bytes(32)
     world.held[NODES[0]][stray] = 9
     world.held[NODES[1]][stray] = 9
@@ -337,7 +340,7 @@ def test_another_vault_takes_the_copies_that_a_full_one_refuses():
     assert NODES[1] not in placed
     assert owed([]) == {NODES[0]}
     assert owed([NODES[0]]) == {NODES[0], NODES[1]}
-    assert owed(NODES[:2]) == {NODES[0]}, "no vault has room"
+    assert owed(NODES[:2]) == {NODES[0]}, "no vault has free space"
 
 
 SEALED = SealedCatalog(1_700_000_000_000, 0, 1_204)
@@ -347,11 +350,11 @@ SEALED = SealedCatalog(1_700_000_000_000, 0, 1_204)
     ("vaults", "full", "missing", "sealed", "answer", "words"),
     [
         (1, 3, 0, SEALED, True, "yes, everything as of 2023-11-14 22:13 UTC"),
-        (2, 3, 0, SealedCatalog(1_700_000_000_000, 3, 9), True, "3 later changes are not in it yet"),
-        (1, 3, 1, SEALED, False, "no: 1 chunk is on no vault that can be reached"),
-        (1, 3, 2, SealedCatalog(1, 0, 9, "level 1 waits for n2"), False, "can be reached; level 1 waits for n2"),
+        (2, 3, 0, SealedCatalog(1_700_000_000_000, 3, 9), True, "3 later changes are not included yet"),
+        (1, 3, 1, SEALED, False, "no: 1 chunk is not on any reachable vault"),
+        (1, 3, 2, SealedCatalog(1, 0, 9, "level 1 waits for n2"), False, "reachable vault; level 1 waits for n2"),
         (1, 3, -1, SEALED, False, "counted"),
-        (1, 3, 0, SealedCatalog(), False, "no vault leads to a catalog snapshot"),
+        (1, 3, 0, SealedCatalog(), False, "no vault knows of a catalog snapshot"),
         (0, 3, 0, SEALED, False, "all 3 full nodes are lost, so are all 1,204 files → 'dfs-core invite --role vault'"),
         (0, 3, 0, SealedCatalog(), False, "there is no vault → 'dfs-core invite"),
         (0, 1, 0, SealedCatalog(0, 0, 1), False, "if the only full node is lost, so is the only file"),
@@ -377,7 +380,7 @@ def test_the_inventory_sum_does_not_depend_on_the_order_of_changes():
 
 
 @pytest.mark.parametrize("bucket", [0, 1, 2048, BUCKET_COUNT - 1])
-def test_the_bounds_of_a_bucket_enclose_exactly_its_addresses(bucket):
+def test_the_bounds_of_a_partition_enclose_exactly_its_addresses(bucket):
     first, last = bucket_bounds(bucket)
     assert bucket_of(first) == bucket_of(last) == Address(first).bucket == Address(last).bucket == bucket
     before = before_bucket(bucket)

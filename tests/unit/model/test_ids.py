@@ -1,4 +1,4 @@
-"""A single value stands for a list of one, in every call that takes several."""
+"""Ids, keys, and arguments that accept either one value or a list."""
 
 from typing import NamedTuple
 
@@ -60,7 +60,7 @@ def test_a_repr_is_short():
     assert NodeId(b"\xab" * 32).short == "abababababab"
 
 
-def test_a_bucket_is_the_first_three_hex_digits():
+def test_a_partition_is_the_first_three_hex_digits():
     for text in ("000", "abc", "fff"):
         address = Address.parse(text + "7" * 61)
         assert f"{address.bucket:03x}" == text

@@ -1,4 +1,4 @@
-"""Which start of a node is believed, and what is said to one that is not."""
+"""Which incarnations of a node are accepted, and the reasons given for refusing the others."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def met() -> Incarnations:
         Incarnation(7, b"a", 2, 90),  # the same process: its HELLO was written before its newest report
     ],
 )
-def test_a_later_start_with_all_durable_entries_is_accepted(met, start):
+def test_a_later_incarnation_with_all_durable_entries_is_accepted(met, start):
     assert met.meet(NODE, start) == ""
     assert met.get(NODE) == Incarnation(start.boot, start.nonce, max(3, start.term), 100), "what it had applied"
 
@@ -30,13 +30,13 @@ def test_a_later_start_with_all_durable_entries_is_accepted(met, start):
 @pytest.mark.parametrize(
     ("start", "said"),
     [
-        (Incarnation(6, b"b", 3, 100), "start 6 of the node, and start 7 was met before"),
-        (Incarnation(7, b"b", 3, 100), "another process has run as start 7"),
-        (Incarnation(8, b"b", 3, 99), "its log ends at 99 in term 3, and was durable up to 100"),
-        (Incarnation(8, b"b", 2, 100), "in term 2, and was durable up to 100 in term 3"),
+        (Incarnation(6, b"b", 3, 100), "incarnation 6 of the node, but incarnation 7 was seen before"),
+        (Incarnation(7, b"b", 3, 100), "another process has run as incarnation 7"),
+        (Incarnation(8, b"b", 3, 99), "its log ends at 99 in term 3, but was durable up to 100"),
+        (Incarnation(8, b"b", 2, 100), "in term 2, but was durable up to 100 in term 3"),
     ],
 )
-def test_a_node_that_went_back_is_refused_with_a_reason_and_a_remedy(met, start, said):
+def test_a_rolled_back_node_is_refused_with_a_reason_and_a_remedy(met, start, said):
     reason = met.meet(NODE, start)
     assert reason.startswith("refused: ")
     assert said in reason
@@ -47,7 +47,7 @@ def test_a_node_that_went_back_is_refused_with_a_reason_and_a_remedy(met, start,
 
 
 def test_a_node_whose_entries_were_truncated_by_a_later_leader_is_accepted(met):
-    """A leader alone writes what nobody agrees to, says so in its HELLOs when it is back, and gives way."""
+    """An isolated leader appends entries that never commit, reports them in its HELLOs, and then truncates them."""
     assert met.meet(NODE, Incarnation(7, b"a", 3, 110)) == ""
     met.progressed(NODE, 7, 4, 104)
     assert met.meet(NODE, Incarnation(8, b"b", 4, 106)) == ""
@@ -60,8 +60,8 @@ def test_a_removal_is_a_permanent_refusal_and_other_reasons_are_not():
         assert not is_for_good(reason)
 
 
-def test_only_starts_met_since_the_own_start_are_told(met):
-    """What the disk says may be damaged, and must not make others refuse a sound node."""
+def test_only_incarnations_seen_since_startup_are_shared(met):
+    """Incarnations read from disk may be damaged, and must not make other nodes refuse a healthy node."""
     assert met.to_tell([NODE.digest]) == []
     assert met.meet(NODE, Incarnation(8, b"b", 3, 100)) == ""
     assert [node for node, _ in met.to_tell([NODE.digest])] == [NODE]
@@ -72,7 +72,7 @@ def test_an_unknown_node_is_accepted(met):
     assert met.meet(OTHER, Incarnation(1, b"y")) != ""
 
 
-def test_progress_is_recorded_only_for_the_start_that_was_seen(met):
+def test_progress_is_recorded_only_for_the_incarnation_that_was_seen(met):
     met.progressed(NODE, 6, 9, 900)
     met.progressed(OTHER, 1, 9, 900)
     assert met.items() == [(NODE, MET)]
@@ -80,16 +80,16 @@ def test_progress_is_recorded_only_for_the_start_that_was_seen(met):
     assert met.get(NODE) == Incarnation(7, b"a", 4, 100)
 
 
-def test_a_start_is_refused_once_another_node_has_seen_a_later_one(met):
+def test_an_incarnation_is_refused_once_another_node_has_seen_a_later_one(met):
     assert not met.learn(NODE, 6, b"x")
     assert not met.learn(NODE, 7, b"a")
     assert not met.learn(OTHER, 1, b"x")
     assert met.learn(NODE, 8, b"b")
-    assert "start 8 was met" in met.meet(NODE, Incarnation(7, b"a", 3, 200))
+    assert "incarnation 8 was seen" in met.meet(NODE, Incarnation(7, b"a", 3, 200))
     assert met.meet(NODE, Incarnation(8, b"b", 3, 100)) == ""
 
 
-def test_two_starts_with_one_number_are_both_refused_until_a_later_start(met):
+def test_two_incarnations_with_one_number_are_both_refused_until_a_later_one(met):
     assert met.learn(NODE, 7, b"b")
     assert not met.learn(NODE, 7, b"a"), "told once"
     for nonce in (b"a", b"b"):

@@ -1,4 +1,4 @@
-"""How many copies are wanted, and where they may lie."""
+"""The layout: the target number of copies, the write quorum, which nodes store chunks, and feature levels."""
 
 from dataclasses import replace
 
@@ -29,18 +29,18 @@ def test_chunks_are_placed_on_joined_nodes_with_capacity():
     ("nodes", "copies", "wanted", "durable"),
     [(1, 3, 1, 1), (2, 3, 2, 2), (3, 3, 3, 2), (4, 3, 3, 2), (5, 5, 5, 3), (9, 4, 4, 3), (3, 1, 1, 1), (0, 3, 0, 1)],
 )
-def test_a_majority_of_the_wanted_copies_must_be_durable(nodes, copies, wanted, durable):
+def test_a_majority_of_the_target_copies_must_be_durable(nodes, copies, wanted, durable):
     made = layout(*(member(n) for n in range(nodes)), copies=copies)
     assert (made.wanted_copies(), made.durable_copies()) == (wanted, durable)
 
 
-def test_nodes_that_come_and_go_do_not_raise_the_copies_that_a_store_waits_for():
+def test_intermittent_nodes_do_not_raise_the_write_quorum():
     laptops = [replace(member(n), away_ms=1, state=state) for n, state in ((8, "joined"), (9, "out"))]
     assert [layout(*(member(n) for n in range(n)), *laptops).durable_copies() for n in range(4)] == [2, 1, 2, 2]
     assert layout(member(1), member(2), *laptops).expected_copies() == 2
 
 
-def test_losing_nodes_does_not_lower_the_wanted_copies_and_removing_them_does():
+def test_losing_nodes_does_not_lower_the_target_copies_and_removing_them_does():
     assert layout(member(1), member(2, state="out"), member(3, state="draining")).wanted_copies() == 3
     assert layout(member(1), member(2, state="removed"), member(3, role="operator")).wanted_copies() == 1
 
@@ -60,7 +60,7 @@ def test_equal_layouts_have_equal_hashes():
 
 @pytest.mark.parametrize("copies", [0, COPIES_MAX + 1])
 def test_a_number_of_copies_out_of_bounds_is_refused(copies):
-    with pytest.raises(InvalidInput, match="copies are 1 to"):
+    with pytest.raises(InvalidInput, match="copies must be 1 to"):
         layout(member(1), copies=copies)
 
 
@@ -72,7 +72,7 @@ def test_a_member_listed_twice_is_refused():
 FULL, VAULT, OUT = member(1), member(2, role="vault"), member(3, state="out")
 
 
-def test_a_level_needs_support_by_every_node_including_those_that_are_out():
+def test_a_feature_level_needs_support_by_every_node_including_those_that_are_out():
     made = layout(FULL, VAULT, OUT, member(4, state="removed"), member(5, role="operator"))
     full, vault, out = FULL.node, VAULT.node, OUT.node
     assert members_below(made, 1, {}) == (full, vault, out)

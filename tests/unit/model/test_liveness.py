@@ -1,4 +1,4 @@
-"""Liveness as a table of what was heard and what is believed."""
+"""Failure detection: a peer's state after given periods of silence, broken links, and which nodes are marked out."""
 
 from dataclasses import replace
 
@@ -68,13 +68,13 @@ def test_silence_counts_from_the_last_message():
 ONE, TWO, THREE, GONE = (NodeId(bytes([number]) * 32) for number in (1, 2, 3, 9))
 
 
-def test_links_that_one_side_or_both_do_not_hear_are_named_once():
+def test_links_broken_in_one_or_both_directions_are_reported_once():
     assert broken_links({ONE: set(), TWO: set(), THREE: set()}) == broken_links({}) == []
-    assert broken_links({ONE: {GONE}, TWO: {GONE}, THREE: {GONE}}) == [], "nobody hears it: it is down"
+    assert broken_links({ONE: {GONE}, TWO: {GONE}, THREE: {GONE}}) == [], "no node reaches it: it is down"
     both, one_way = broken_links({THREE: {ONE, TWO}, ONE: {THREE}, TWO: set()})
     assert (both, one_way) == (BrokenLink(ONE, THREE, mutual=True), BrokenLink(THREE, TWO, mutual=False))
-    assert str(both).endswith("do not hear each other, though both are up")
-    assert str(one_way) == f"{THREE.short} does not hear {TWO.short}, though {TWO.short} hears {THREE.short}"
+    assert str(both).endswith("cannot reach each other, though both are up")
+    assert str(one_way) == f"{THREE.short} receives nothing from {TWO.short}, though the other direction works"
 
 
 OUT_S = 600.0
@@ -94,12 +94,12 @@ def members(count, **states):
 
 
 def agreed(silences, *up):
-    """All that are up tell the same."""
+    """Build identical reports for all nodes that are up."""
     return {node(teller): {node(other): length for other, length in silences.items()} for teller in up}
 
 
 def judge(listed, views, *, level=None, held=(), rested_s=0.0, out_s=OUT_S):
-    """Who goes out, comes back, is held, as numbers."""
+    """Return the numbers of the nodes that are marked out, marked in again, and held."""
     found = decide_out(
         listed,
         views,
@@ -161,12 +161,12 @@ WITH_LAPTOP = [*members(3), replace(member(4), away_ms=int(3 * DAY_S * 1000))]
         (members(4, n4="out"), agreed({}, 1, 2, 3), {"level": frozenset({node(4)})}, ([], [], [])),
     ],
 )
-def test_who_goes_out_comes_back_or_is_held(listed, views, more, then):
+def test_which_nodes_are_marked_out_marked_in_or_held(listed, views, more, then):
     assert judge(listed, views, **more) == then
 
 
-def test_a_running_node_counts_as_hearing_itself():
-    """Two of three do not hear the third, which the leader hears: the cluster is of two minds, the majority decides."""
+def test_a_running_node_is_never_silent_to_itself():
+    """Two of three nodes cannot reach the third, but the leader can: the majority decides."""
     assert silent_s(node(3), {node(1): {node(3): 9.0}, node(2): {}, node(3): {}}) == 0.0
     assert silent_s(node(3), {node(1): {node(3): 9.0}, node(2): {node(3): 7.0}, node(3): {}}) == 7.0
     assert silent_s(node(3), {node(3): {node(3): 9.0}}) == 0.0

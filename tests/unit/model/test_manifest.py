@@ -1,4 +1,4 @@
-"""Heads and pages: one value, one byte string, and nothing else decodes."""
+"""Manifest heads and pages: each value has exactly one encoding, and nothing else decodes."""
 
 import contextlib
 from dataclasses import replace
@@ -122,7 +122,7 @@ def test_a_page_with_a_count_beyond_its_length_is_refused():
 
 
 def test_a_newer_format_is_named_in_the_error():
-    with pytest.raises(InvalidInput, match="starts with dfsM1"):
+    with pytest.raises(InvalidInput, match="must start with dfsM1"):
         decode_head(encode_head(Head(MIB, MIB, HASH)).replace(b"dfsM1", b"dfsM3"))
 
 

@@ -1,4 +1,4 @@
-"""Members check themselves, and say what they may do."""
+"""Validation of members and addresses, and what each role and state allows."""
 
 from dataclasses import replace
 
@@ -23,7 +23,7 @@ def test_role_and_state_decide_who_holds_chunks_and_secrets(role, state):
 
 def test_a_removed_member_never_returns():
     removed = FULL.with_state("out").with_state("removed")
-    with pytest.raises(InvalidInput, match="never returns"):
+    with pytest.raises(InvalidInput, match="cannot be used again"):
         removed.with_state("joined")
 
 
@@ -75,7 +75,7 @@ def test_an_address_is_host_and_port(text, host, port):
     ],
 )  # fmt: skip
 def test_an_invalid_address_is_refused(text):
-    with pytest.raises(InvalidInput, match="want HOST:PORT"):
+    with pytest.raises(InvalidInput, match="expected HOST:PORT"):
         split_host_port(text)
 
 

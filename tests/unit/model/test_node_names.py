@@ -1,4 +1,4 @@
-"""Names of machines: which ones are accepted, how equal ones are told apart, and what a typed word means."""
+"""Node names: which are valid, how equal names get distinct labels, and how a typed name is resolved."""
 
 import pytest
 
@@ -32,7 +32,7 @@ def test_an_ordinary_name_is_accepted_as_it_is(name):
         ("localhost", ""),
     ],
 )
-def test_another_name_is_refused_where_it_is_typed_and_cleaned_where_it_was_found(name, cleaned):
+def test_an_invalid_name_is_refused_when_typed_and_cleaned_otherwise(name, cleaned):
     with pytest.raises(InvalidInput, match="name"):
         check_name(name)
     assert clean_name(name) == cleaned
@@ -44,7 +44,7 @@ def test_a_node_is_called_like_its_host_unless_it_has_a_name():
     assert own_name("", "0c5e9a7b1f22") == "", "a container"
 
 
-def test_equal_names_are_told_apart_by_a_piece_of_the_id():
+def test_equal_names_are_distinguished_by_an_id_suffix():
     assert labels_of({ONE: "nas", TWO: "attic", THREE: ""}) == {ONE: "nas", TWO: "attic", THREE: "9f0000000000"}
     assert labels_of({ONE: "nas", TWO: "attic", THREE: "NAS"}) == {ONE: "nas-1a2b", TWO: "attic", THREE: "NAS-9f00"}
     assert labels_of({ONE: "nas", TWO: "nas"}) == {ONE: "nas-1a2b3", TWO: "nas-1a2bf"}
@@ -60,7 +60,7 @@ def test_equal_names_are_told_apart_by_a_piece_of_the_id():
         ("1A2B3C", ["nas"], [ONE]),
         ("1a2c", ["nas"], []),
         ("1a2b", ["nas", "attic"], [ONE, TWO]),
-        ("1a2", ["nas"], []),  # a name that nobody has any more
+        ("1a2", ["nas"], []),  # a name that no node has any more
         ("1a2b", ["nas", "attic", "1a2b"], [THREE]),
         ("1a2b", ["nas", "1a2b-1a2bff", "1a2b-9f00"], []),  # several have this name
         ("nas-1a2b", ["nas-1a2b"], [ONE]),
@@ -72,15 +72,15 @@ def test_equal_names_are_told_apart_by_a_piece_of_the_id():
         ("rack", ["rack-2"], []),
     ],
 )
-def test_a_node_meant_by_its_label_its_name_or_the_beginning_of_its_id(typed, labels, found):
+def test_a_node_is_found_by_its_label_its_name_or_an_id_prefix(typed, labels, found):
     members = zip(map(str, (ONE, TWO, THREE)), labels, strict=False)
     assert meant(typed, members) == [str(node) for node in found]
 
 
-def test_a_name_of_several_machines_means_none_and_the_error_lists_them():
+def test_a_name_of_several_machines_matches_none_and_the_error_lists_them():
     members = [(str(ONE), "nas-1a2b"), (str(THREE), "NAS-9f00"), (str(TWO), "nas-old")]
     assert why_nobody("Nas", members) == "several machines are called 'Nas': nas-1a2b, NAS-9f00"
-    assert why_nobody("attic", members) == "no node is called 'attic', and no id begins so"
+    assert why_nobody("attic", members) == "no node is called 'attic', and no id starts with that"
     assert why_nobody("1A", members) == "no node is called '1A', and an id needs at least 4 digits"
 
 

@@ -1,4 +1,4 @@
-"""Placement against a naive algorithm, and what it promises: balance, least movement, distinct zones."""
+"""Placement compared with a naive algorithm, and its guarantees: balance, minimal movement, distinct zones."""
 
 from collections import Counter
 from dataclasses import replace
@@ -48,7 +48,7 @@ addresses = st.binary(min_size=32, max_size=32)
 
 
 def naive_weights(layout: Layout) -> dict[NodeId, float]:
-    """Of each storing node, as the module's first paragraphs have them; only their proportions count."""
+    """Return each storing node's weight, as the module docstring defines it. Only the proportions matter."""
     by_zone: dict[object, list[Member]] = {}
     for each in sorted(layout.storing(), key=lambda member: member.node):
         by_zone.setdefault(each.zone or each.node, []).append(each)
@@ -236,7 +236,7 @@ def test_vaults_hold_copies_by_capacity_and_few_move_on_a_change():
 
 @given(mixed_lists, st.integers(1, 5), st.integers(0, 2), st.booleans(), addresses)
 def test_the_holders_of_fewer_copies_are_among_those_of_more(members, copies, on_vaults, guest, address):
-    """So of two nodes with different numbers, never does each delete its copy because the other one has it."""
+    """Two nodes that assume different numbers must never both delete a copy because the other has it."""
     made = Layout(1, (replace(members[0], away_ms=int(guest)), *members[1:]), copies, on_vaults)
     placed = [set(holders(address, made, number)) for number in range(1, 8)]
     assert all(fewer <= more for fewer, more in pairwise(placed))
@@ -346,7 +346,7 @@ def test_removing_a_node_puts_copies_at_risk_and_draining_does_not():
     drained = judged(FOUR, changed(FOUR, {named("node 0"): MemberEdit(state="draining")}))
     assert (drained.at_risk_chunks, drained.lost_chunks) == (0, 0)
     gone = changed(FOUR, {named("node 0"): MemberEdit(state="removed")})
-    assert judged(FOUR, gone).at_risk_chunks == 0, "two of three copies are left, as many as a store insists on"
+    assert judged(FOUR, gone).at_risk_chunks == 0, "two of three copies are left, which is the write quorum"
     alone = judged(FOUR, gone, up={0, 1})
     assert alone.lost_chunks > 0 and alone.at_risk_chunks > 0
 
@@ -371,7 +371,7 @@ def test_a_planned_change_to_an_invalid_member_is_refused():
     with pytest.raises(InvalidInput):
         changed(FOUR, {named("node 1"): MemberEdit(zone="a\nb")})
     gone = Layout(1, (member(0), member(1).with_state("removed")), 3)
-    with pytest.raises(InvalidInput, match="never returns"):
+    with pytest.raises(InvalidInput, match="cannot be used again"):
         changed(gone, {named("node 1"): MemberEdit(state="joined")})
 
 
@@ -415,8 +415,8 @@ def test_a_node_that_is_named_twice_counts_once():
     assert WriteQuorum([A, A], copies=3, needed=2).take() == (A,)
 
 
-def test_a_tally_counts_at_least_one_copy():
-    with pytest.raises(ValueError, match="cannot count 0"):
+def test_a_write_quorum_needs_at_least_one_copy():
+    with pytest.raises(ValueError, match="invalid write quorum: 0"):
         WriteQuorum(NODES, copies=3, needed=0)
 
 
@@ -466,7 +466,7 @@ def test_a_failed_node_can_be_asked_again_after_all_others():
 
 
 @given(member_lists, st.integers(1, 4), st.integers(0, 3), addresses)
-def test_a_node_that_comes_and_goes_makes_the_others_copy_nothing(listed, copies, vault_copies, chunk):
+def test_an_intermittent_node_causes_no_copying_among_the_others(listed, copies, vault_copies, chunk):
     kinds = ["full", "vault"]
     listed = [replace(each, role=kinds[number // 2 % 2]) for number, each in enumerate(listed)]
     guests = {each.node for each in listed[::3]} if len(listed) > 1 else set()

@@ -1,4 +1,4 @@
-"""The core, one rule at a time. What needs many nodes and bad luck is in tests/cluster."""
+"""The Raft core, one rule at a time. Scenarios with many nodes and faults are in tests/cluster."""
 
 from random import Random
 
@@ -47,7 +47,7 @@ def raft_of(*voters: bytes, hard_state: HardState | None = None, log: LogStart |
 
 
 def take(raft, now=0.0):
-    """All work, written at once."""
+    """Collect all pending work, and report each write as persisted immediately."""
     readies = []
     while ready := raft.ready():
         raft.persisted(ready, now)
@@ -71,13 +71,13 @@ def without_facts(message):
     return message
 
 
-def test_a_single_voter_starts_its_election_at_once():
+def test_a_single_voter_starts_its_election_immediately():
     assert raft_of(A).next_deadline() == 0.0
     assert raft_of(A, B).next_deadline() >= 1.0
     assert raft_of(B).next_deadline() >= 1.0
 
 
-def test_a_leader_commits_what_it_has_synced_and_what_is_proposed_meanwhile_shares_the_next_write():
+def test_a_leader_commits_durable_entries_and_batches_later_proposals_in_the_next_write():
     raft = raft_of(A)
     raft.tick(3.0)
     assert [entry for ready in take(raft) for entry in ready.committed] == [LogEntry(1, 1, NOOP, b"")], "of its term"
@@ -134,7 +134,7 @@ def test_a_vote_is_granted_only_to_a_log_at_least_as_complete(last_index, last_t
         assert raft.term == (4 if pre_vote else 5)
 
 
-def test_a_pre_vote_is_requested_after_the_term_is_synced():
+def test_a_pre_vote_is_requested_after_the_term_is_on_disk():
     raft = raft_of(A, B, C)
     raft.receive(B, VoteAnswer(7, False), 0.1)
     raft.tick(raft.next_deadline())
@@ -192,7 +192,7 @@ def test_a_node_without_a_vote_stands_only_if_a_voter_that_lost_entries_asks_it_
 LOST = LogStart(last_index=1, terms=((1, 1),), voters_before=frozenset((A, B, C)))
 
 
-def test_a_voter_that_lost_entries_waits_for_those_who_vote_and_not_for_ever_for_others():
+def test_a_voter_that_lost_entries_waits_for_all_voters_but_only_briefly_for_non_voters():
     raft = raft_of(A, B, log=LOST, hard_state=HardState(2, whole_from=2))
     assert raft.awaited == [B, C]
     raft.tick(60.0)
@@ -292,7 +292,7 @@ def test_invalid_entries_are_refused_and_change_nothing(entries):
 
 
 def test_a_leader_that_would_replace_committed_entries_is_refused():
-    """The disk of a voter was set back. Files can still be read here."""
+    """A voter's disk was restored from a backup. Files can still be read on this node."""
     raft = raft_of(A, B)
     raft.receive(B, AppendEntries(1, 0, 0, 1, [LogEntry(1, 1, COMMAND)]), 0.0)
     with pytest.raises(RemoteProtocolError, match="committed"):
@@ -389,7 +389,7 @@ def test_entries_are_not_deleted_before_they_are_applied():
     assert table.core(1).first_index == index + 1
 
 
-def test_a_follower_that_needs_a_snapshot_is_told_at_each_heartbeat_and_keeps_following():
+def test_a_follower_that_needs_a_snapshot_is_notified_at_each_heartbeat_and_keeps_following():
     table = RaftTable()
     table.elect(1)
     for word in (b"one", b"two", b"three", b"four"):
@@ -427,7 +427,7 @@ def test_the_configuration_of_a_snapshot_applies_after_it():
     assert (raft.commit_index, raft.first_index, raft.last_index) == (9, 10, 9)
 
 
-def test_who_applied_an_entry_tells_others_that_have_it_that_it_is_committed():
+def test_a_node_learns_that_an_entry_is_committed_from_a_member_that_applied_it():
     """The only voter has lost its catalog, and asks a learner for it before that one heard of the commit."""
     table = RaftTable()
     table.elect(1)

@@ -1,4 +1,4 @@
-"""The leader's side of a term: batches, windows, what a follower is sent and when."""
+"""The Raft leader's state: batching, flow control, what each follower is sent, and read rounds."""
 
 import pytest
 
@@ -68,7 +68,7 @@ def test_entries_go_in_batches_within_the_window(bench):
     assert bench.sent() == [[7]]
 
 
-def test_a_new_commit_index_is_sent_at_once_and_once(bench):
+def test_a_new_commit_index_is_sent_immediately_and_only_once(bench):
     bench.sent(commit_index=0)
     assert bench.sent(commit_index=1) == [[]]
     assert bench.sent(commit_index=1) == []

@@ -1,4 +1,4 @@
-"""The log as a core sees it: terms of everything, entries of the recent, and what is durable."""
+"""The Raft core's view of the log: the terms of all entries, the recent entries, durability and configurations."""
 
 import pytest
 from hypothesis import given
@@ -85,7 +85,7 @@ def test_entries_read_from_disk_are_checked_by_their_terms():
     st.integers(0, 15),
 )
 def test_the_search_for_a_common_entry_never_skips_one(ours, theirs, at):
-    """However logs came about: at a place after the newest fit, ours is of a newer term than the other's at `at`."""
+    """For any two logs: after the last possible match, our terms are newer than the other log's term at `at`."""
     other = log_of(*theirs)
     at = min(at, other.last_index)
     term = other.term(at) or 0
@@ -177,7 +177,7 @@ def test_more_than_half_of_the_voters_are_a_majority(values, reached):
     assert membership.reached_by_majority(lambda voter: values[voter[0]]) == reached
     assert membership.is_majority(lambda voter: values[voter[0]] >= reached)
     assert not membership.is_majority(lambda voter: values[voter[0]] > reached)
-    assert not Membership([(0, Configuration())]).is_majority(lambda voter: True), "nobody votes"
+    assert not Membership([(0, Configuration())]).is_majority(lambda voter: True), "there are no voters"
 
 
 def test_a_configuration_history_must_start_at_the_log_and_be_ordered():
@@ -198,7 +198,7 @@ def test_compacting_keeps_the_configuration_that_applies_there(membership):
 
 
 def test_a_log_can_be_compacted_before_its_oldest_known_configuration():
-    """After a start that is the catalog's, and the log's tail reaches further back: simulated seeds 84 and 87."""
+    """After a restart the oldest configuration is the catalog's, and the log begins earlier (seeds 84 and 87)."""
     membership = Membership([(8, Configuration.of([A, B]))])
     membership.append([entry(12, Configuration.of([A, B, C]))])
     membership.compact(4)
@@ -216,7 +216,7 @@ def test_a_snapshot_sets_the_configuration_unless_later_entries_change_it(member
     assert (membership.current, membership.current_index) == (one, 6)
 
 
-def test_a_snapshot_without_voters_keeps_the_founding_configuration(membership):
+def test_a_snapshot_without_voters_keeps_the_initial_configuration(membership):
     membership.append([entry(3, Configuration.of([A, B]))])
     membership.install(7, (0, Configuration()), keep=False)
     assert (membership.current_index, membership.current) == (0, Configuration.of([A, B, C]))

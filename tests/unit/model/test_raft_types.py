@@ -1,4 +1,4 @@
-"""The one encoding of a configuration, and what must be on disk first."""
+"""Raft's value types: the canonical encoding of a configuration, what must be persisted, and valid timeouts."""
 
 import pytest
 

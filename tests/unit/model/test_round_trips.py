@@ -1,4 +1,4 @@
-"""What a link learns from its pings, and how long its silence is accepted."""
+"""Round-trip estimates from pings, and how they extend the timeouts for a silent peer."""
 
 import pytest
 
@@ -12,12 +12,12 @@ def measured(*seconds: float) -> RoundTrips:
     return trips
 
 
-def test_an_even_line_is_as_slow_as_its_round_trips():
+def test_constant_round_trips_give_that_estimate():
     assert RoundTrips().slow_s == 0.0
     assert measured(*[0.04] * 50).slow_s == pytest.approx(0.04)
 
 
-def test_one_late_answer_counts_at_once_and_is_forgotten_by_halves():
+def test_one_late_response_counts_immediately_and_decays_by_half_lives():
     late = measured(*[0.02] * 50, 1.02)
     assert late.slow_s >= 1.02
     assert late.shortest_s == 0.02, "the distance stays"
@@ -32,5 +32,5 @@ def test_one_late_answer_counts_at_once_and_is_forgotten_by_halves():
 @pytest.mark.parametrize(
     ("slow_s", "expected"), [(0.0, 1.0), (0.001, 1.0), (1.0, 1.0), (2.0, 2.0), (60.0, PATIENCE_MAX)]
 )
-def test_silence_is_accepted_for_longer_on_a_slow_line_only(slow_s, expected):
+def test_timeouts_grow_only_on_a_slow_link(slow_s, expected):
     assert patience(slow_s) == expected

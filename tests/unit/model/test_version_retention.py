@@ -1,4 +1,4 @@
-"""Which versions a policy keeps: each rule by itself, and that they hold for any history."""
+"""The retention policy: each rule on its own, and all rules for arbitrary histories."""
 
 from itertools import pairwise
 
@@ -108,7 +108,7 @@ def test_a_version_that_was_replaced_lately_stays_although_it_is_old():
 
 
 def current(rows: list[Aged], at_ms: int) -> Aged | None:
-    """The version that a key had at a moment."""
+    """Return the version that a key had at a point in time."""
     there = [row for row in rows if row.log_ms <= at_ms]
     return there[-1] if there and not there[-1].removed else None
 
@@ -118,7 +118,7 @@ few_versions = st.builds(Policy, st.integers(1, 3), st.integers(0, 40 * DAY), st
 
 @settings(max_examples=200)
 @given(some_rows, few_versions, st.integers(40 * DAY, 41 * DAY), st.integers(0, 40 * DAY))
-def test_of_all_moments_that_are_kept_the_state_stays_as_it_was(rows, policy, now_ms, ago_ms):
+def test_every_retained_point_in_time_keeps_its_version(rows, policy, now_ms, ago_ms):
     rows = rows[:THINNED_ABOVE]
     lost = deletable(rows, policy, now_ms)
     kept = [row for row in rows if row.number not in lost]
