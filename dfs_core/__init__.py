@@ -1,14 +1,14 @@
-"""dfs without its dashboard: nodes, clients and the command line.
+"""The core of dfs: nodes, clients and the command line. The dashboard is in `dfs_tui`.
 
 Programs use `dfs_core.client` (to control a node), `dfs_core.local` (for clusters on this machine) or `dfs_core.server`
-(for a node in the same process). This file loads nothing, so that `dfs-core --version` is fast.
+(for a node in the same process). This file imports none of them, so that `dfs-core --version` is fast.
 """
 
 import sys
 
 __version__ = "0.9.0"
 
-# Modules that an earlier release documented, or that defined a public name, and where they are now.
+# Old path -> new path of each moved module that an earlier release documented, or that defined a public name.
 _MOVED = {
     "dfs_core.client.connecting": "dfs_core.client.connection",
     "dfs_core.client.excluding": "dfs_core.client.excludes",

@@ -1,4 +1,4 @@
-"""`python -m dfs_core`, the command `dfs-core`."""
+"""The entry point of the `dfs-core` command and of `python -m dfs_core`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dfs_core.util.startup import importing, prepare
 
 
 def main() -> None:
-    """Run the command line and end the process with its exit code."""
+    """Run the command line, then exit the process with the command's exit code."""
     prepare()
     if sys.argv[1:] == ["--version"]:  # often called by scripts, so it must be fast
         try:

@@ -1,10 +1,11 @@
-"""What people are told to do: `health`, `doctor`, alerts, errors and the dashboard all take their advice from here.
+"""The advice that users are given. `health`, `doctor`, alerts, errors and the dashboard all take it from here.
 
-No advice costs a copy, and the first one is the cheapest step that mends the cause: start it, plug it in, wait. A step
-is only named in a state in which it works. `tests/cluster/test_advice.py` brings about the state of each sentence,
-follows it, and compares what is safe before and afterwards.
+Following advice must never lose a copy of any data. The first suggestion is the cheapest step that fixes the cause:
+start the node, plug in the disk, wait. A step is only suggested in a situation in which it works. For each piece of
+advice, `tests/cluster/test_advice.py` creates that situation, follows the advice, and compares the copies before and
+after.
 
-A reason of `health` is a fact, which may be followed by `ARROW` and the advice.
+Each reason that `health` reports describes a problem, optionally followed by `ARROW` and the advice.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ ARROW = " → "
 
 
 class Advice:
-    """What to do in one state. Names in braces are filled in: `START(it="them")`."""
+    """A message template that tells the user what to do. Call it to fill in the placeholders: `START(it="them")`."""
 
     def __init__(self, words: str) -> None:
         self.words = words
@@ -22,36 +23,35 @@ class Advice:
         return self.words.format(**names)
 
 
-# there is no node, or it does not run
-MAKE_NODE = Advice("make one with 'dfs-core init' or 'dfs-core join'")
+# there is no node, or it is not running
+MAKE_NODE = Advice("create one with 'dfs-core init' or 'dfs-core join'")
 START_NODE = Advice("start it with 'dfs-core {command}'")
 
-# a node is away, or too few vote
-START = Advice("start {it}, or look at the network between the machines")
-REPLACE = Advice("if nobody can bring {it} back, let another node join: 'dfs-core invite'")
+# a node is unreachable, or too few voters are reachable
+START = Advice("start {it}, or check the network between the machines")
+REPLACE = Advice("if you cannot bring {it} back, add another node: 'dfs-core invite'")
 AWAIT_LEADER = Advice("wait a moment, then try again: a leader is being elected")
+# Do not reword: this is part of `errors.MAYBE_STALE`, which clients of other releases look for in errors.
 SEE_HEALTH = Advice("'dfs-core health' says why; try again, or ask another full node")
-FORCE_NOW = Advice("stop a full node that is left and run 'dfs-core recovery force-quorum' there")
-FORCE = Advice(f"if nobody can bring {{it}} back, {FORCE_NOW.words}")
-RESTORE = Advice(
-    "if no full node is left, run 'dfs-core recovery restore' on a new machine to restore what vaults have"
-)
+FORCE_NOW = Advice("stop a remaining full node and run 'dfs-core recovery force-quorum' there")
+FORCE = Advice(f"if you cannot bring {{it}} back, {FORCE_NOW.words}")
+RESTORE = Advice("if no full node is left, run 'dfs-core recovery restore' on a new machine to restore from the vaults")
 LET_GO = Advice("'dfs-core layout set {node} --away 3d'")
 
-# a node was refused, removed, or has another dfs
+# a node was rejected or removed, or runs another version of dfs
 REJOIN = Advice(
-    "stop it, let this machine join again with an empty folder ('dfs-core invite' on another full node, 'dfs-core join'"
-    " here), then run 'dfs-core remove {node}'"
+    "stop it, let this machine join again with an empty data directory ('dfs-core invite' on another full node,"
+    " 'dfs-core join' here), then run 'dfs-core remove {node}'"
 )
 FORCE_FIRST = Advice(
     "stop it and the other full node, run 'dfs-core recovery force-quorum --destroyed {node}' there and start that one"
-    " again, then let this machine join with an empty folder ('dfs-core invite', 'dfs-core join')"
+    " again, then let this machine join with an empty data directory ('dfs-core invite', 'dfs-core join')"
 )
 BEGIN_ANEW = Advice(
-    "let this machine join again with an empty folder ('dfs-core invite' on another full node, 'dfs-core join' here),"
-    " then 'dfs-core remove' the old node there. Keep its folder until 'dfs-core health' says HEALTHY"
+    "let this machine join again with an empty data directory ('dfs-core invite' on another full node, 'dfs-core join'"
+    " here), then 'dfs-core remove' the old node there. Keep the old directory until 'dfs-core health' says HEALTHY"
 )
-MOVE_AWAY = Advice("move its data folder away, then 'dfs-core join' into an empty one")
+MOVE_AWAY = Advice("move its data directory away, then 'dfs-core join' into an empty one")
 FORCE_AGAIN = Advice("run 'dfs-core recovery force-quorum' again, then start the node")
 RESTORE_SECRETS = Advice(
     "'dfs-core recovery show' on another full node prints SHEET, and 'dfs-core recovery restore SHEET --data-dir"
@@ -62,7 +62,7 @@ UPGRADE = Advice("upgrade {it}")
 
 # too few copies or votes
 ADD = Advice("add a node: 'dfs-core invite'")
-ADD_OR_FEWER = Advice("add a node, or want fewer copies ('dfs-core settings copies {copies}')")
+ADD_OR_FEWER = Advice("add a node, or keep fewer copies ('dfs-core settings copies {copies}')")
 MORE_COPIES = Advice("'dfs-core settings copies {copies}'")
 ADD_TWO = Advice("add two more: 'dfs-core invite --count 2'")
 ADD_VAULT = Advice("'dfs-core invite --role vault' adds one")
@@ -74,68 +74,68 @@ LET_ANOTHER_VOTE = Advice(
 )
 HEAL = Advice("do what 'dfs-core health' says, then repeat this")
 DRAIN = Advice("first run 'dfs-core drain {node}'")
-FORGET_LOST = Advice("if nobody can bring {it} back, these files are lost already, and --force removes it")
+FORGET_LOST = Advice("if you cannot bring {it} back, these files are already lost; --force removes it anyway")
 LOOK_AGAIN = Advice("try again in a moment")
-NAME_FILES = Advice("'dfs-core health --items' names the files")
+NAME_FILES = Advice("'dfs-core health --items' lists the files")
 ASK_THERE = Advice("'dfs-core status' there says why")
-FIND_DISK = Advice("connect a disk that you have removed; 'dfs-core lost' names the files")
+FIND_DISK = Advice("reconnect any disk that you removed; 'dfs-core lost' lists the files")
 MEND_LOST = Advice(
-    "connect a disk that you have removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
+    "reconnect any disk that you removed, or store an intact original again ('dfs-core store'); 'dfs-core lost KEY"
     " --version N --from FILE' restores an older version from a copy; if there is none, 'dfs-core lost --give-up'"
     " deletes what cannot be read"
 )
 LIFT = Advice("if all files are there, 'dfs-core recovery lift' ends this")
-RESUME = Advice("'dfs-core workers resume {name}' ends this")
-ALLOW = Advice("'dfs-core peers allow {node}' ends this")
+RESUME = Advice("'dfs-core workers resume {name}' resumes it")
+ALLOW = Advice("'dfs-core peers allow {node}' lifts the ban")
 KEEP_SHEET = Advice("print it ('dfs-core recovery show'), then run 'dfs-core recovery confirm'")
 
 # access from other machines and programs
-CERTIFY = Advice("ask for 'dfs-core invite --role operator': an operator certificate is needed")
-MAKE_KEY = Advice("'dfs-core access create NAME' makes one")
+CERTIFY = Advice("an operator certificate is needed: ask for 'dfs-core invite --role operator'")
+MAKE_KEY = Advice("'dfs-core access create NAME' creates one")
 
 # disks and files of this machine
 MAKE_ROOM = Advice("'dfs-core free' shows what can be deleted, or add a disk or a node: 'dfs-core invite'")
-FREE_DISK = Advice("delete other files on the disk of this node; then it goes on by itself")
+FREE_DISK = Advice("delete other files on this node's disk; the node then resumes by itself")
 FIT_CAPACITY = Advice("'dfs-core layout set {node} --capacity {mib}M'")
-SEE_HELD = Advice("add a vault ('dfs-core invite --role vault'), or wait: 'dfs-core held' says for how long")
+SEE_HELD = Advice("add a vault ('dfs-core invite --role vault'), or wait: 'dfs-core held' shows how long")
 HOLD = Advice('set hold = "30d" in {file}, then restart the node')
 REPLACE_DISK = Advice("if more are found, replace the disk")
 CONNECT_DISK = Advice("check whether its disk is connected")
-WRITABLE = Advice("make room there, or let your user write to it, and repeat this")
+WRITABLE = Advice("free up space there, or give your user write access, then try again")
 RUN_AS = Advice("run this command as {user}")
 STOP_AS = Advice("as {user}, run 'dfs-core local down --root {root}', then as root 'chown -R {me} {root}'")
-FASTER_DISK = Advice("every store waits for this: use an SSD, and look for other programs that write much")
+FASTER_DISK = Advice("every upload waits for this: use an SSD, and check for other programs that write a lot")
 INSTALL_APSW = Advice("install apsw from a wheel ('pip install --only-binary :all: apsw')")
 REMOVE_PASSWORD = Advice("use a key without one: 'openssl pkey -in {key} -out NEW.pem' writes it")
 
 # clock, network and service of this machine
-SET_CLOCK = Advice("let it follow a time server: sudo timedatectl set-ntp true")
+SET_CLOCK = Advice("sync it with a time server: sudo timedatectl set-ntp true")
 OPEN_PORT = Advice(
-    "nothing has to be done behind a home's router; the way gets shorter if TCP port {port} is let through router and"
-    " firewall, or with the right 'advertise' in {file}"
+    "no action is needed behind a home router; for a more direct route, open TCP port {port} in the router and"
+    " firewall, or set the right 'advertise' in {file}"
 )
-NAME_ADDRESS = Advice("give it a name from a dynamic DNS service, too: 'A port that the router opens' in setting-up.md")
+NAME_ADDRESS = Advice("also give it a dynamic DNS name: see 'A port that the router opens' in setting-up.md")
 INSTALL_SERVICE = Advice("'dfs-core service install' lets the system start it")
 SEE_SERVICE = Advice("see 'dfs-core service status'")
-SEE_FOLDERS = Advice("'dfs-core folder list' on that machine says what to type")
-STORE_AGAIN = Advice("correct the cause and repeat it; 'dfs-core queue remove {job}' forgets it")
+SEE_FOLDERS = Advice("'dfs-core folder list' on that machine shows what to run")
+STORE_AGAIN = Advice("fix the cause and run it again; 'dfs-core queue remove {job}' removes the job")
 
 
-def advised(fact: str, *steps: str) -> str:
-    """A reason with its advice."""
-    return ARROW.join(filter(None, (fact, "; ".join(filter(None, steps)))))
+def advised(problem: str, *steps: str) -> str:
+    """Join the description of a problem and its advice into one message: "problem → step; step"."""
+    return ARROW.join(filter(None, (problem, "; ".join(filter(None, steps)))))
 
 
 def fact_of(reason: str) -> str:
-    """A reason without its advice."""
+    """Return only the problem from a message of the form "problem → advice"."""
     return reason.partition(ARROW)[0]
 
 
 def steps_of(reason: str) -> str:
-    """The advice of a reason; empty if there is none."""
+    """Return only the advice from a message of the form "problem → advice", or "" if it has none."""
     return reason.partition(ARROW)[2]
 
 
 def it(count: int) -> str:
-    """The pronoun for so many nodes."""
+    """Return the pronoun for `count` nodes: "it" or "them"."""
     return "it" if count == 1 else "them"

@@ -1,9 +1,11 @@
-"""Time. `model/` gets `now` as an argument; all other code uses a `Clock`, which tests and simulations replace.
+"""Access to time. Code in `model/` gets `now` as an argument; all other code uses a `Clock`, which tests replace.
 
-`now` is monotonic and starts anywhere. `wall` is only for display, and its order means nothing.
+`Clock.now` is monotonic, with an arbitrary origin. `Clock.wall` is only for display and must never be used to order
+events.
 
-Monotonic time continues while a process is stopped (Ctrl-Z) or its machine sleeps. Afterwards every deadline has
-passed, although answers may be waiting to be read. `awake` counts only the time in which this process ran.
+Monotonic time keeps running while a process is stopped (Ctrl-Z) or its machine sleeps. On resume every deadline has
+passed, although responses may be waiting to be read. `awake_timeout` therefore counts only the time in which this
+process was running.
 """
 
 from __future__ import annotations
@@ -13,17 +15,17 @@ import time
 from types import TracebackType
 from typing import Protocol
 
-_SLEPT_S = 1.0  # a longer delay of a timer means that the process was suspended
+_SUSPENDED_S = 1.0  # a timer that fires later than this means that the process was suspended
 _SLICE_S = 1.0
 
 
 class Clock(Protocol):
     def now(self) -> float:
-        """Monotonic time in seconds."""
+        """Return the monotonic time in seconds."""
         ...
 
     def wall(self) -> float:
-        """The machine's clock in seconds since 1970. It may jump."""
+        """Return the wall-clock time in seconds since 1970. It may jump in either direction."""
         ...
 
     async def sleep(self, seconds: float) -> None:
@@ -32,7 +34,7 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The time of the running event loop, which may be virtual."""
+    """The default clock. It uses the time of the running event loop, which may be virtual in tests."""
 
     def now(self) -> float:
         return asyncio.get_running_loop().time()
@@ -44,8 +46,8 @@ class SystemClock:
         await asyncio.sleep(seconds)
 
 
-class awake:  # noqa: N801 - reads as `asyncio.timeout` does
-    """`async with awake(5.0):` raises TimeoutError after five seconds in which this process was not suspended."""
+class awake:  # noqa: N801 - named like `asyncio.timeout`
+    """Like `asyncio.timeout(seconds)`, but time during which this process is suspended does not count."""
 
     __slots__ = ("_due", "_left_s", "_loop", "_scope", "_timer")
 
@@ -56,7 +58,7 @@ class awake:  # noqa: N801 - reads as `asyncio.timeout` does
     async def __aenter__(self) -> None:
         self._loop = asyncio.get_running_loop()
         await self._scope.__aenter__()
-        self._wait()
+        self._start_timer()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
@@ -64,19 +66,19 @@ class awake:  # noqa: N801 - reads as `asyncio.timeout` does
         self._timer.cancel()
         await self._scope.__aexit__(kind, error, trace)
 
-    def _wait(self) -> None:
+    def _start_timer(self) -> None:
         slice_s = min(self._left_s, _SLICE_S)
         self._left_s -= slice_s
         self._due = self._loop.time() + slice_s
-        self._timer = self._loop.call_at(self._due, self._look)
+        self._timer = self._loop.call_at(self._due, self._on_timer)
 
-    def _look(self) -> None:
+    def _on_timer(self) -> None:
         late_s = self._loop.time() - self._due
-        if late_s > _SLEPT_S:
-            self._left_s = max(self._left_s, _SLEPT_S)  # time to read what has arrived
+        if late_s > _SUSPENDED_S:
+            self._left_s = max(self._left_s, _SUSPENDED_S)  # allow time to read responses that arrived
         else:
             self._left_s -= late_s
         if self._left_s > 0:
-            self._wait()
+            self._start_timer()
         else:
             self._scope.reschedule(self._loop.time())

@@ -1,16 +1,16 @@
-"""All errors that callers of dfs can get.
+"""All errors that dfs raises to its callers.
 
-    DfsError                    code          who can act
+    DfsError                    code          who can fix it, and how
     ├── ConfigError             config        the operator; the message names the file and the setting
     ├── InvalidInput            invalid       the caller
     ├── NotFound                not_found     the caller
     │   ├── KeyNotFound
     │   ├── VersionNotFound
-    │   └── ChunkNotFound                     nobody, unless a node with a copy returns
+    │   └── ChunkNotFound                     no remedy, unless a node with a copy comes back
     ├── IntegrityError          integrity     another copy may be intact
     │   ├── ChunkCorrupt
     │   ├── SealBroken
-    │   └── FileChanged                       the caller: store the file when nobody writes to it
+    │   └── FileChanged                       the caller: store the file when no program is writing to it
     ├── ProtocolError           protocol
     │   ├── LocalProtocolError                a bug on this side
     │   ├── RemoteProtocolError
@@ -23,28 +23,28 @@
     ├── NotAllowed              not_allowed   the caller has the wrong role
     ├── NotEnoughCopies         copies        try again later; has needed, reached, and failures by node
     ├── NoMajority              majority      the operator: start the missing nodes
-    ├── NotLeader               not_leader    ask the leader
-    ├── OutcomeUnknown          unknown       try again, or settle the command
+    ├── NotLeader               not_leader    send the request to the leader
+    ├── OutcomeUnknown          unknown       try again, or query the command's outcome
     ├── Refused                 refused       the caller; has the reason
     │   ├── VersionChanged      changed       read the key again
-    │   └── ChunksCondemned     condemned     store again
-    ├── FenceBehind             behind        try again later, or ask another holder
+    │   └── ChunksCondemned     condemned     repeat the upload
+    ├── FenceBehind             behind        try again later, or use another holder
     ├── StaleLayout             stale_layout  read the layout again
     ├── StoreError              store         the operator: disk locked, not writable, or of another format
-    │   ├── StoreFull           full          the operator: free space
-    │   ├── FileDamaged         damaged       the node, which makes the file again from other nodes
-    │   └── CatalogHalted       halted        the operator: upgrade, or create the node's catalog again
+    │   ├── StoreFull           full          the operator: free up space
+    │   ├── FileDamaged         damaged       the node, which rebuilds the file from other nodes
+    │   └── CatalogHalted       halted        the operator: upgrade, or rebuild the node's catalog
     ├── FileUnusable            file          the caller
     │   ├── FileThere           file_there    the caller
-    │   └── Unconfirmed         unconfirmed   the caller: confirm that so much is to be removed
-    ├── Cancelled               cancelled     nobody: the user wanted it
+    │   └── Unconfirmed         unconfirmed   the caller: confirm the mass deletion
+    ├── Cancelled               cancelled     nothing to fix: the user cancelled
     ├── Expelled                expelled      the operator: join again
     ├── NodeNotRunning          not_running   the user: start the node
     └── NodeFailed              node_failed   the user: see the node's log
 
-Callers should check types and fields, never texts. `code` is the error's name in messages and determines the exit code
-of the command line. `facts()` and `from_wire` transfer errors between processes. Bugs raise ValueError, TypeError or
-AssertionError instead.
+Callers should check types and fields, never message texts. `code` identifies the error on the wire and determines the
+exit code of the command line. `facts()` and `from_wire` transfer errors between processes. Bugs raise ValueError,
+TypeError or AssertionError instead.
 """
 
 from __future__ import annotations
@@ -56,24 +56,24 @@ from dfs_core.advice import ADD, AWAIT_LEADER, FORCE, HEAL, MAKE_ROOM, SEE_HEALT
 
 
 class DfsError(Exception):
-    """The base of all errors."""
+    """The base class of all dfs errors."""
 
     code: ClassVar[str] = "error"
-    fields: ClassVar[tuple[str, ...]] = ()  # the facts that travel: text, numbers, lists and maps of text only
+    fields: ClassVar[tuple[str, ...]] = ()  # attributes sent over the wire: only text, numbers, lists and maps of text
 
     def facts(self) -> dict[str, Any]:
-        """The fields with which another process can create the same error."""
+        """Return the error's fields by name, from which another process can recreate it with `from_wire`."""
         return {name: getattr(self, name) for name in self.fields}
 
 
 class ConfigError(DfsError):
-    """A setting is missing, malformed or unknown. The text names the file and the setting."""
+    """A setting is missing, malformed or unknown. The message names the file and the setting."""
 
     code = "config"
 
 
 class InvalidInput(DfsError):
-    """An argument is malformed. The text says what is expected."""
+    """An argument is malformed. The message says what is expected."""
 
     code = "invalid"
 
@@ -99,7 +99,7 @@ class KeyNotFound(NotFound):
 
 
 class VersionNotFound(NotFound):
-    """The key has no such version, or it was deleted."""
+    """The key has no such version, or that version was deleted."""
 
     code = "version_not_found"
     fields = ("key", "version")
@@ -110,13 +110,13 @@ class VersionNotFound(NotFound):
 
 
 class ChunkNotFound(NotFound):
-    """All nodes answered that they have no copy of the chunk."""
+    """None of the reachable nodes has a copy of the chunk."""
 
     code = "chunk_not_found"
     fields = ("address",)
 
     def __init__(self, address: str, detail: str = "") -> None:
-        super().__init__(f"chunk {address} is held by no node that could be asked{': ' + detail if detail else ''}")
+        super().__init__(f"chunk {address} was not found on any reachable node{': ' + detail if detail else ''}")
         self.address = address
 
 
@@ -127,7 +127,7 @@ class IntegrityError(DfsError):
 
 
 class ChunkCorrupt(IntegrityError):
-    """A chunk does not match its address."""
+    """A chunk is corrupt: the hash of its content does not match its address."""
 
     code = "chunk_corrupt"
     fields = ("address",)
@@ -144,13 +144,13 @@ class SealBroken(IntegrityError):
 
 
 class FileChanged(IntegrityError):
-    """The file was changed while it was read. Nothing was stored; store it when nobody writes to it."""
+    """A local file changed during its upload, so nothing was stored. Retry when no program is writing to it."""
 
     code = "file_changed"
 
 
 class ProtocolError(DfsError):
-    """The protocol of a link was violated."""
+    """One side of a connection violated the protocol."""
 
     code = "protocol"
 
@@ -160,17 +160,17 @@ class LocalProtocolError(ProtocolError):
 
 
 class RemoteProtocolError(ProtocolError):
-    """The other side violated the protocol. The link is closed."""
+    """The other side violated the protocol. The connection is closed."""
 
 
 class HelloRefused(ProtocolError):
-    """Two nodes are incompatible. The text is sent as the reason."""
+    """The handshake failed because the two sides are incompatible. The message is sent to the peer as the reason."""
 
     code = "hello_refused"
 
 
 class PeerError(DfsError):
-    """A node cannot answer now; another one may. `node` is its id or address."""
+    """A node cannot handle the request right now, though another node might. `node` is its id or address."""
 
     code = "peer"
     fields: ClassVar[tuple[str, ...]] = ("node", "reason")
@@ -181,25 +181,25 @@ class PeerError(DfsError):
 
 
 class PeerUnreachable(PeerError):
-    """There is no link to the node, or it broke before the answer. Try again later."""
+    """There is no connection to the node, or it broke before the response arrived. Try again later."""
 
     code = "peer_unreachable"
 
 
 class NotAdmitted(PeerUnreachable):
-    """The node refuses the connection, or is not a known member. Its administrator must act."""
+    """The node rejected the connection, or is not a known cluster member. The cluster's operator must fix this."""
 
     code = "not_admitted"
 
 
 class PeerTimeout(PeerError):
-    """The node did not answer in time. Try again later."""
+    """The node did not respond in time. Try again later."""
 
     code = "peer_timeout"
 
 
 class PeerRefused(PeerError):
-    """The node answered with an unknown error; `peer_code` is its code."""
+    """The node responded with an error that this release does not know. `peer_code` is that error's code."""
 
     code = "peer_refused"
     fields = ("node", "reason", "peer_code")
@@ -210,17 +210,20 @@ class PeerRefused(PeerError):
 
 
 class NotAllowed(DfsError):
-    """The role of the requester does not allow this request."""
+    """The caller's role does not permit this request."""
 
     code = "not_allowed"
 
 
 PORT_IN_USE = "another program uses that port"  # part of the error of a node that cannot listen
-NO_ROOM = "it has too little room"  # the reason of a node in NotEnoughCopies
+NO_ROOM = "it has too little room"  # a node's failure reason in NotEnoughCopies; matched across releases
 
 
 class NotEnoughCopies(DfsError):
-    """Too few nodes could store a chunk. Start the named nodes and store again; only missing chunks are sent."""
+    """An upload failed because a chunk did not reach its write quorum.
+
+    Start the nodes named in `failures` and retry; only the missing chunks are sent again.
+    """
 
     code = "copies"
     fields = ("needed", "reached", "failures")
@@ -233,14 +236,15 @@ class NotEnoughCopies(DfsError):
 
     @property
     def lacks_room(self) -> bool:
-        """Whether a node had too little room. Then it is of no use to try again before something was deleted."""
+        """Whether any node failed for lack of free space. If so, retrying is pointless until space is freed."""
         return NO_ROOM in self.failures.values()
 
 
 class NoMajority(DfsError):
-    """Too few voting nodes answer, so nothing can be decided. `missing` names them: start one of them.
+    """Too few voters are reachable to form a majority, so the cluster cannot commit changes.
 
-    `lost`: without the missing ones there is no majority. `why`: the whole cause with its advice, if it is known.
+    `missing` lists the unreachable voters: start one of them. `lost` is true if no majority is possible without them,
+    which adds the advice to force a quorum. `why`, if given, replaces the default explanation and advice.
     """
 
     code = "majority"
@@ -255,7 +259,7 @@ class NoMajority(DfsError):
 
 
 class NotLeader(DfsError):
-    """This node does not lead the log. `leader` is the leader's id (hexadecimal), or empty if unknown."""
+    """This node is not the Raft leader. `leader` is the leader's id in hexadecimal, or empty if unknown."""
 
     code = "not_leader"
     fields = ("leader",)
@@ -266,18 +270,21 @@ class NotLeader(DfsError):
 
 
 class OutcomeUnknown(DfsError):
-    """It is unknown whether the change was made. Trying again is safe. `command` (hexadecimal) can be settled later."""
+    """It is unknown whether the change was committed. Retrying is safe.
+
+    `command` is the id of the log command in hexadecimal, with which its outcome can be determined later.
+    """
 
     code = "unknown"
     fields = ("command",)
 
     def __init__(self, command: str) -> None:
-        super().__init__(f"the outcome of {command} is not known yet; run the same command again to learn it")
+        super().__init__(f"the outcome of {command} is not known yet; run the same command again to find out")
         self.command = command
 
 
 class Refused(DfsError):
-    """The log refused the change. `reason` is a fixed word, and the text explains it."""
+    """The cluster rejected the change. `reason` is a fixed keyword for programs, and the message explains it."""
 
     code = "refused"
     fields: ClassVar[tuple[str, ...]] = ("reason",)
@@ -297,10 +304,10 @@ class VersionChanged(Refused):
 
 
 class ChunksCondemned(Refused):
-    """Chunks that the store relied on were deleted meanwhile. Nothing was stored; store again.
+    """Garbage collection deleted chunks that an upload was reusing. Nothing was stored; repeat the upload.
 
-    `addresses` (hexadecimal) names them. With the reason 'stale' it is empty, since the answers of all holders are too
-    old.
+    `addresses` lists those chunks in hexadecimal. It is empty if `reason` is 'stale', which means that the holders'
+    confirmations are too old to be trusted for any chunk.
     """
 
     code = "condemned"
@@ -312,36 +319,42 @@ class ChunksCondemned(Refused):
 
 
 class FenceBehind(DfsError):
-    """The holder has not deleted everything that was condemned up to `as_of`, so its copies do not count yet."""
+    """A node's copies of chunks cannot be counted yet, because its garbage collection lags behind.
+
+    The node has applied deletions only up to log index `up_to` (its GC fence), but the request needs `as_of`.
+    """
 
     code = "behind"
     fields = ("as_of", "up_to")
 
     def __init__(self, as_of: int, up_to: int) -> None:
-        super().__init__(f"it has carried out what was condemned up to log index {up_to}, not yet up to {as_of}")
+        super().__init__(f"it has applied chunk deletions up to log index {up_to}, but not yet up to {as_of}")
         self.as_of, self.up_to = as_of, up_to
 
 
 class StaleLayout(DfsError):
-    """The layout has changed. Read it again."""
+    """The request was based on an outdated cluster layout. Read the layout again."""
 
     code = "stale_layout"
 
 
 class StoreError(DfsError):
-    """The node's folder cannot be used: locked, not mounted, not writable, or of another format."""
+    """The node's data directory cannot be used: it is locked, not mounted, not writable, or has another format."""
 
     code = "store"
 
 
 class StoreFull(StoreError):
-    """The disk is full, except for a reserve that keeps deleting possible. Free space on the node."""
+    """The node's disk is full, apart from a reserve that keeps deletion possible. Free up space on the node."""
 
     code = "full"
 
 
 class FileUnusable(DfsError):
-    """A local file cannot be read or written: missing, no permission, not a regular file, or no space."""
+    """A local file cannot be read or written.
+
+    It is missing or not a regular file, permission is denied, or its disk is full.
+    """
 
     code = "file"
     fields: ClassVar[tuple[str, ...]] = ("path",)
@@ -352,7 +365,7 @@ class FileUnusable(DfsError):
 
 
 class FileThere(FileUnusable):
-    """The target exists and may not be replaced. It was not changed."""
+    """The local target file already exists and may not be replaced. It was left unchanged."""
 
     code = "file_there"
 
@@ -361,7 +374,7 @@ class FileThere(FileUnusable):
 
 
 class FileDamaged(StoreError):
-    """A database of the node does not hold what was written to it. `path` names the file."""
+    """One of the node's databases is corrupt. `path` is the database file."""
 
     code = "damaged"
     fields = ("path",)
@@ -372,10 +385,10 @@ class FileDamaged(StoreError):
 
 
 class Unconfirmed(FileUnusable):
-    """Nearly everything would be removed at once, which may be a mistake. None of it was.
+    """A sync would delete nearly all files of a folder, and needs confirmation. Nothing was deleted.
 
-    `path` is the folder, and `count` the number of files. `wish`: what a confirmation would do. `fact`: the reason
-    without the options of `sync`. `about`: its files (`answer.asked_about`).
+    `path` is the folder and `count` the number of files. `wish` describes what confirming would do. `fact` is the
+    reason without its hints about the options of `sync`. `about` is a hash that identifies the set of files.
     """
 
     code = "unconfirmed"
@@ -389,7 +402,7 @@ class Unconfirmed(FileUnusable):
 
 
 class CatalogHalted(StoreError):
-    """The node cannot apply a log entry and stops, since its catalog would differ from the others'."""
+    """The node cannot apply a log entry and has stopped, since skipping it would make its catalog diverge."""
 
     code = "halted"
     fields = ("index", "reason")
@@ -402,19 +415,19 @@ class CatalogHalted(StoreError):
 
 
 class Cancelled(DfsError):
-    """The transfer was cancelled by its owner."""
+    """The transfer was cancelled by the caller that started it."""
 
     code = "cancelled"
 
 
 class Expelled(DfsError):
-    """The cluster refuses this node for ever: it was removed, or its disk was replaced by an older copy."""
+    """The cluster permanently rejects this node, because it was removed or its disk was restored from a backup."""
 
     code = "expelled"
 
 
 class NodeNotRunning(DfsError):
-    """No node answers at this control socket. Start it."""
+    """No node is listening on the control socket. Start the node."""
 
     code = "not_running"
     fields = ("socket",)
@@ -425,7 +438,7 @@ class NodeNotRunning(DfsError):
 
 
 class NodeFailed(DfsError):
-    """A node process that was started here ended or did not become ready in time. `node` is its name."""
+    """A node process started on this machine exited, or did not become ready in time. `node` is its name."""
 
     code = "node_failed"
     fields = ("node", "reason")
@@ -445,9 +458,10 @@ for _kind in _all_types(DfsError):
 
 
 def from_wire(code: str, text: str, facts: Mapping[str, Any], *, node: str = "the node") -> DfsError:
-    """Create the error that another process described, with its text. Unknown codes become `PeerRefused`.
+    """Recreate an error received from another process, keeping its message. Unknown codes become `PeerRefused`.
 
-    FileDamaged becomes PeerUnreachable: the other node starts again to repair itself, and the file is none of ours.
+    FileDamaged becomes PeerUnreachable: the other node restarts to repair its database, and the caller must not mistake
+    that file for a local one.
     """
     kind = _BY_CODE.get(code)
     if kind is FileDamaged:

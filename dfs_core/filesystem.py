@@ -1,10 +1,11 @@
-"""`dfs://` for fsspec, and so for pandas, dask, pyarrow and others: `pandas.read_parquet("dfs://data/x.parquet")`.
+"""The fsspec file system `dfs://`, for pandas, dask, pyarrow and others: `pandas.read_parquet("dfs://x.parquet")`.
 
-Installing the package registers it. Storage options say which node is asked: none for the one that commands use,
-`control` or `data_dir` as for `Client.connect`, `operator_dir` and `address` as for `Client.connect_tls`.
+Installing the package registers it. The storage options select the node: `control` or `data_dir` as for
+`Client.connect`, or `operator_dir` and `address` as for `Client.connect_tls`. Without options, it uses the same node as
+the command line.
 
-A key changes only when a program has written a file to its end. If an exception ends the `with` block or the
-transaction, the old version stays.
+Writes are atomic: a key changes only once the file has been written completely. If an exception ends the `with` block
+or the transaction, the old version stays.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ from dfs_core.client.filenames import folder_key, is_folder_key
 from dfs_core.client.tree import FOLDER_MODE
 
 Result = TypeVar("Result")
-_BLOCKS_AHEAD = 2  # written by the program and not yet taken by the node
-_OPTIONS_OF_ALL = {  # of every file system of fsspec
+_BLOCKS_AHEAD = 2  # blocks that the program has written, but that are not yet sent to the node
+_FSSPEC_OPTIONS = {  # options that every fsspec file system accepts
     "use_listings_cache",
     "listings_expiry_time",
     "max_paths",
@@ -52,16 +53,16 @@ _OPTIONS_OF_ALL = {  # of every file system of fsspec
 
 
 class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
-    """Keys as files. A folder exists while there are keys below it, or once it was made."""
+    """An fsspec file system whose files are dfs keys. A folder exists if it contains keys or was created explicitly."""
 
     protocol = "dfs"
 
     def __init__(
         self, control: str = "", data_dir: str = "", operator_dir: str = "", address: str = "", **options: Any
     ) -> None:
-        if unknown := sorted(options.keys() - _OPTIONS_OF_ALL):
+        if unknown := sorted(options.keys() - _FSSPEC_OPTIONS):
             raise TypeError(
-                f"dfs:// has no storage option {unknown[0]!r}; those that choose a node are control, data_dir,"
+                f"dfs:// has no storage option {unknown[0]!r}; the options that select a node are control, data_dir,"
                 " operator_dir and address"
             )
         super().__init__(**options)
@@ -70,31 +71,31 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     @cached_property
     def client(self) -> SyncClient:
-        """The connection, made at the first use."""
+        """The client connection, opened on first use."""
         if self._operator_dir:
             return SyncClient.connect_tls(self._operator_dir, self._address, moves=True)
         return SyncClient.connect(self._control, data_dir=self._data_dir)
 
-    def _lasting(self, call: Callable[[Client], Awaitable[Result]]) -> Result:
-        """Repeat a call if the node ends meanwhile; the client finds another one. It must have changed nothing."""
+    def _with_failover(self, call: Callable[[Client], Awaitable[Result]]) -> Result:
+        """Run `call`, reconnecting and retrying if the connection is lost. A failed call must have changed nothing."""
         client = self.client.client
         result: Result = run(lasting(lambda: call(client)))
         return result
 
     @classmethod
     def _strip_protocol(cls, path: Any) -> Any:
-        """`dfs:///a` and `/a` mean `a`, too."""
+        """Convert a URL or path to a key: `dfs://a`, `dfs:///a` and `/a` all become `a`."""
         path = super()._strip_protocol(path)
         return path if isinstance(path, list) else path.lstrip("/")
 
-    # -- looking
+    # -- listing and metadata
 
     def ls(self, path: str, detail: bool = True, **options: Any) -> list[Any]:
         path = self._strip_protocol(path)
         found, after, exists = [], "", not path
         below = f"{path}/" if path else ""
         while True:
-            page = self._lasting(partial(Client.list_level, prefix=below, after=after, folders=True))
+            page = self._with_failover(partial(Client.list_level, prefix=below, after=after, folders=True))
             found += [_folder(name.rstrip("/")) for name in page.folders]
             found += [_file(entry) for entry in page.entries if not is_folder_key(entry.key)]
             exists = exists or bool(page.folders or page.entries)
@@ -109,14 +110,14 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def find(
         self, path: str, maxdepth: int | None = None, withdirs: bool = False, detail: bool = False, **options: Any
     ) -> Any:
-        if maxdepth is not None:  # level by level: what is deeper is not listed
+        if maxdepth is not None:  # list one folder at a time, to skip everything deeper
             return super().find(path, maxdepth, withdirs, detail=detail, **options)
         path = self._strip_protocol(path)
         below = f"{path}/" if path else ""
         found: dict[str, dict[str, Any]] = {}
         after = ""
         while True:
-            page = self._lasting(partial(Client.page_keys, prefix=below, after=after, folders=True))
+            page = self._with_failover(partial(Client.page_keys, prefix=below, after=after, folders=True))
             for entry in page.entries:
                 parts = entry.key[len(below) :].split("/")
                 if withdirs:
@@ -144,7 +145,11 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             raise
 
     def _type(self, path: str) -> str:
-        """Empty: there is nothing. The inherited questions say so after any error, also while no node answers."""
+        """Return "file" or "directory", or "" if `path` does not exist.
+
+        Other errors are raised. fsspec's own `exists`, `isfile` and `isdir` would return False after any error, even if
+        no node is reachable.
+        """
         try:
             return str(self.info(path)["type"])
         except (FileNotFoundError, InvalidInput):
@@ -161,19 +166,19 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
     def _entry(self, path: str) -> KeyEntry:
         try:
-            return self._lasting(lambda client: client.stat(path, holders=False)).entry
+            return self._with_failover(lambda client: client.stat(path, holders=False)).entry
         except KeyNotFound:
             raise FileNotFoundError(path) from None
 
     def _version(self, path: str) -> int:
-        """The number of the current version; 0: there is none."""
+        """Return the number of the key's current version, or 0 if the key does not exist."""
         try:
             return self._entry(path).version
         except FileNotFoundError:
             return 0
 
     def _is_folder(self, path: str) -> bool:
-        page = self._lasting(lambda client: client.list_level(f"{path}/", limit=1, folders=True))
+        page = self._with_failover(lambda client: client.list_level(f"{path}/", limit=1, folders=True))
         return bool(page.entries or page.folders)
 
     def created(self, path: str) -> datetime:
@@ -183,7 +188,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         return datetime.fromtimestamp(self._entry(self._strip_protocol(path)).mtime_ns / 1e9, UTC)
 
     def ukey(self, path: str) -> str:
-        """Another one for each version."""
+        """Return a token that changes with every new version of the file."""
         entry = self._entry(self._strip_protocol(path))
         return f"{entry.key}#{entry.version}"
 
@@ -218,7 +223,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         **options: Any,
     ) -> DfsFile:
         if "x" in mode and self.exists(path):
-            raise FileExistsError(path)  # and at the end, if another program is quicker
+            raise FileExistsError(path)  # checked again at commit, in case another program creates it first
         file = DfsFile(self, path, mode, block_size, autocommit, cache_options=cache_options, **options)
         if mode == "rb" and file.details["type"] == "directory":
             raise IsADirectoryError(path)
@@ -235,7 +240,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if start >= end:
             return b""
         try:
-            return self._lasting(lambda client: client.retrieve(path, version=version, start=start, end=end))
+            return self._with_failover(lambda client: client.retrieve(path, version=version, start=start, end=end))
         except KeyNotFound:
             raise FileNotFoundError(path) from None
 
@@ -247,7 +252,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return
         try:
             expects = 0 if mode == "create" else -1
-            self._lasting(lambda client: client.store(path, bytes(value), expects=expects))
+            self._with_failover(lambda client: client.store(path, bytes(value), expects=expects))
         except VersionChanged:
             raise FileExistsError(path) from None
 
@@ -255,7 +260,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if isinstance(lpath, str) and not self.isdir(rpath):
             Path(lpath).parent.mkdir(parents=True, exist_ok=True)
             try:
-                self._lasting(lambda client: client.retrieve_path(self._strip_protocol(rpath), lpath))
+                self._with_failover(lambda client: client.retrieve_path(self._strip_protocol(rpath), lpath))
             except KeyNotFound:
                 raise FileNotFoundError(rpath) from None
         else:
@@ -267,7 +272,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
             self.makedirs(path2, exist_ok=True)
             return
         try:
-            self._lasting(lambda client: client.copy(path1, path2))
+            self._with_failover(lambda client: client.copy(path1, path2))
         except KeyNotFound:
             raise FileNotFoundError(path1) from None
 
@@ -306,7 +311,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
 
 
 class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
-    """An open file: a version that is read in blocks, or a store that goes on until it is closed."""
+    """An open file: either one version that is read in blocks, or an upload that lasts until the file is closed."""
 
     DEFAULT_BLOCK_SIZE = 4 * 2**20
 
@@ -318,7 +323,7 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
 
     # -- writing
 
-    _store: _Store | None = None
+    _upload: _Upload | None = None
     _discarded = False
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
@@ -329,21 +334,21 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
         expects = 0 if "x" in self.mode else -1
         if "a" in self.mode:
             expects = self.fs._version(self.path)
-        self._store = run(_Store.begin(self.fs.client.client, self.path, expects))
+        self._upload = run(_Upload.begin(self.fs.client.client, self.path, expects))
 
     def _upload_chunk(self, final: bool = False) -> bool:
         lost = False
         while True:
-            assert self._store is not None
+            assert self._upload is not None
             try:
                 if block := self.buffer.getvalue():
-                    self._run(self._store.write(block))
+                    self._run(self._upload.write(block))
                 if final and self.autocommit:
-                    self._run(self._store.commit())
+                    self._run(self._upload.commit())
                 return True
-            except VersionChanged:  # somebody else has appended to the file meanwhile
+            except VersionChanged:  # another writer has appended to the file in the meantime
                 if self.offset:
-                    raise  # blocks were sent before, and are not kept
+                    raise  # cannot retry: earlier blocks were sent and are no longer buffered
             except PeerUnreachable as error:  # nothing was stored
                 if self.offset or lost or not concerns_all(error):
                     raise
@@ -351,21 +356,21 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
             self._initiate_upload()
 
     def close(self) -> None:
-        if self.writable() and _leaves_with_block(self._handled):
+        if self.writable() and _is_unwinding_with_block(self._handled):
             self.discard()
         super().close()
 
     def commit(self) -> None:
-        """End the store of a file without `autocommit`. The file is there when this returns."""
+        """Finish the upload of a file opened without `autocommit`. The new version is visible when this returns."""
         self.close()
-        if self._store is not None and not self._discarded:
-            self._run(self._store.commit())
+        if self._upload is not None and not self._discarded:
+            self._run(self._upload.commit())
 
     def discard(self) -> None:
-        """Store nothing."""
+        """Cancel the upload, so that nothing is stored."""
         self.closed = self._discarded = True
-        if self._store is not None:
-            run(self._store.discard())
+        if self._upload is not None:
+            run(self._upload.discard())
 
     def _run(self, work: Coroutine[Any, Any, None]) -> None:
         try:
@@ -376,11 +381,12 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
             raise
 
 
-def _leaves_with_block(handled: BaseException | None) -> bool:
-    """Whether a `with` block is being left by an exception other than `handled`, which was there before the block.
+def _is_unwinding_with_block(handled: BaseException | None) -> bool:
+    """Return whether an exception is currently unwinding a `with` block further up the call stack.
 
-    `fsspec.open`, pandas and wrappers for text or compression do not pass the exception on: they only close the file.
-    A program that closes it in an `except` block of its own wants to keep it.
+    `fsspec.open`, pandas and the wrappers for text or compression do not pass the exception on; they only close the
+    file, which would commit partial content. `handled` is the exception that was already being handled when the file
+    was opened, and is ignored. A program that closes the file in its own `except` block wants to keep it.
     """
     error, frame = sys.exception(), sys._getframe(1)
     while error is not None and error is not handled and frame is not None:
@@ -393,12 +399,12 @@ def _leaves_with_block(handled: BaseException | None) -> bool:
 
 
 class _Text(io.TextIOWrapper):
-    def __exit__(self, *raised: Any) -> None:  # in Python, so that `_leaves_with_block` sees it
+    def __exit__(self, *raised: Any) -> None:  # defined in Python, so that `_is_unwinding_with_block` finds its frame
         self.close()
 
 
 class _Compressed(io.BufferedWriter):
-    """Compresses into `file` and closes it, which most compressors do not."""
+    """A writer that compresses into `file` and also closes it, which most compressors do not."""
 
     def __init__(self, compressor: Any, file: DfsFile) -> None:
         super().__init__(compressor)
@@ -416,23 +422,26 @@ class _Compressed(io.BufferedWriter):
         self.close()
 
 
-class _Store:
-    """A store under way, which gets its blocks one by one."""
+class _Upload:
+    """An upload in progress that receives its content block by block."""
 
     def __init__(self) -> None:
         self._blocks: asyncio.Queue[bytes] = asyncio.Queue(_BLOCKS_AHEAD)
 
     @classmethod
     async def begin(cls, client: Client, key: str, expects: int) -> Self:
-        """`expects`: the version that is continued, 0 for a new file, or -1 to replace any."""
-        store = cls()
-        blocks = store._written(client, key, expects)
-        store._storing = asyncio.create_task(client.store_stream(blocks, key, expects=expects))
-        return store
+        """Start an upload to `key`.
 
-    _storing: asyncio.Task[FileStored]
+        `expects` is the version to append to, 0 if the key must not exist yet, or -1 to replace any version.
+        """
+        upload = cls()
+        blocks = upload._content(client, key, expects)
+        upload._task = asyncio.create_task(client.store_stream(blocks, key, expects=expects))
+        return upload
 
-    async def _written(self, client: Client, key: str, version: int) -> AsyncIterator[bytes]:
+    _task: asyncio.Task[FileStored]
+
+    async def _content(self, client: Client, key: str, version: int) -> AsyncIterator[bytes]:
         if version > 0:
             async with client.retrieve_stream(key, version=version) as before:
                 async for block in before:
@@ -441,21 +450,24 @@ class _Store:
             yield block
 
     async def write(self, block: bytes) -> None:
-        """Wait for room. An empty block ends the file. Raises why it cannot be stored."""
+        """Queue a block for upload, waiting while the queue is full. An empty block marks the end of the file.
+
+        Raises the upload's error if it fails during the wait.
+        """
         put = asyncio.create_task(self._blocks.put(block))
-        await asyncio.wait((put, self._storing), return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait((put, self._task), return_when=asyncio.FIRST_COMPLETED)
         if not put.done():
             put.cancel()
-            await self._storing
+            await self._task
 
     async def commit(self) -> None:
-        if not self._storing.done():
+        if not self._task.done():
             await self.write(b"")
-        await self._storing
+        await self._task
 
     async def discard(self) -> None:
-        self._storing.cancel()
-        await asyncio.gather(self._storing, return_exceptions=True)
+        self._task.cancel()
+        await asyncio.gather(self._task, return_exceptions=True)
 
 
 def _file(entry: KeyEntry) -> dict[str, Any]:

@@ -1,8 +1,9 @@
-"""Folders of the user's nodes and clusters, and the node that is used by default.
+"""The default directories of the user's nodes and clusters, and the choice of the default node.
 
-Everything is below `DFS_HOME`, or the platform's folder for application data. Without a named node, this machine's own
-node is used, even if it is not running. The local cluster (`dfs-core local up`, the dashboard) is used only on a
-machine without a node of its own. This way, files never go to another cluster because the intended node is stopped.
+Everything is below `DFS_HOME`, or the platform's directory for application data. If no node is specified, this
+machine's own node is used, even if it is not running. The local cluster (`dfs-core local up`, the dashboard) is used
+only on a machine that has no node of its own. This way, files never go to the wrong cluster because the intended node
+is stopped.
 """
 
 from __future__ import annotations
@@ -20,15 +21,16 @@ from dfs_core.advice import MAKE_NODE, START_NODE
 from dfs_core.errors import ConfigError, InvalidInput
 from dfs_core.util.format import shell_word
 
-CLUSTER_NAME = "cluster.json"  # in the folder of a local cluster: its description by `dfs_core.local`
-MARKER_NAME = "marker"  # in the data folder of a node (`store.folder`)
-DATA_NAME = "data"  # the data folder in the folder of a local node
+CLUSTER_NAME = "cluster.json"  # describes a local cluster; `dfs_core.local` writes it to the cluster's root
+MARKER_NAME = "marker"  # marks a node's data directory (`store.data_dir`)
+DATA_NAME = "data"  # the data directory, inside the directory of a local node
 
 
 class Meant(NamedTuple):
-    """The node to use: the first of `sockets` that answers. `advice` says what to do if none does.
+    """The node that a client should connect to: the first of the control `sockets` that responds.
 
-    `folder`: the data of one of them; None if unknown.
+    `advice` tells the user what to do if none responds. `folder` is the data directory of one of these nodes, or None
+    if unknown.
     """
 
     sockets: tuple[Path, ...]
@@ -37,40 +39,40 @@ class Meant(NamedTuple):
 
 
 def given_path(text: str | os.PathLike[str]) -> Path:
-    """A path from an option, a variable or a setting. A leading ~ or ~user is replaced by that home folder.
+    """Convert a path from an option, environment variable or setting, expanding a leading ~ or ~user.
 
-    Shells replace it in `--data-dir ~/node`, but not in `--data-dir=~/node`. For a folder called ~, use `./~`.
-    InvalidInput: there is no such home folder.
+    Shells expand it in `--data-dir ~/node`, but not in `--data-dir=~/node`. For a directory named ~, use `./~`. Raises
+    InvalidInput if the path is empty or the home directory is unknown.
     """
     if not os.fspath(text):
-        raise InvalidInput("a path is empty; is a variable of your shell not set?")
+        raise InvalidInput("a path is empty; is a shell variable unset?")
     path = Path(text)
     if not os.fspath(text).startswith("~"):
         return path.absolute() if path.parts[:1] and path.parts[0].startswith("~") else path
     try:
         return path.expanduser()
     except RuntimeError:
-        raise InvalidInput(f"{path}: no home folder is known for {path.parts[0]}; give the whole path") from None
+        raise InvalidInput(f"{path}: no home directory is known for {path.parts[0]}; give the full path") from None
 
 
 def home() -> Path:
-    """The folder for everything: `DFS_HOME` or, on Linux, ~/.local/share/dfs. It may not exist.
+    """Return the base directory for all dfs data: `DFS_HOME` or, on Linux, ~/.local/share/dfs. It may not exist.
 
-    ConfigError: neither `DFS_HOME` nor a home folder is known.
+    Raises ConfigError if `DFS_HOME` is not set and the user has no home directory.
     """
     chosen = _from_environment("DFS_HOME")
     if chosen is not None:
         return chosen
     try:
-        place = _users_data()
+        directory = _user_data_dir()
     except RuntimeError:
-        place = Path("~")
-    if not place.is_absolute():  # without HOME and a user entry, the tilde was not replaced
-        raise ConfigError("this user has no home folder; set DFS_HOME to a folder for the data of dfs")
-    return place
+        directory = Path("~")
+    if not directory.is_absolute():  # without HOME and a passwd entry, the tilde was not expanded
+        raise ConfigError("this user has no home directory; set DFS_HOME to a directory where dfs can keep its data")
+    return directory
 
 
-def _users_data() -> Path:
+def _user_data_dir() -> Path:
     if sys.platform == "linux" and not {"XDG_DATA_HOME", "ANDROID_DATA"} & os.environ.keys():
         return Path("~/.local/share/dfs").expanduser()
     import platformdirs  # imported here, since most commands do not need it
@@ -79,54 +81,58 @@ def _users_data() -> Path:
 
 
 def local_root() -> Path:
-    """The folder of this machine's local cluster (`dfs-core local`, the dashboard)."""
+    """Return the root directory of this machine's local cluster (`dfs-core local`, the dashboard)."""
     return home() / "local"
 
 
 def node_data_dir() -> Path:
-    """The data folder of this machine's own node: `DFS_DATA_DIR`, or `node` below home."""
+    """Return the data directory for this machine's own node: `DFS_DATA_DIR`, or `node` below `home()`."""
     return _from_environment("DFS_DATA_DIR") or home() / "node"
 
 
 def operator_dir() -> Path:
-    """The folder of this user's operator certificate: `DFS_OPERATOR_DIR`, or `operator` below home."""
+    """Return the directory of this user's operator certificate: `DFS_OPERATOR_DIR`, or `operator` below `home()`."""
     return _from_environment("DFS_OPERATOR_DIR") or home() / "operator"
 
 
 def own_node() -> Path | None:
-    """The data folder of this machine's own node, running or not; None: there is none.
+    """Return the data directory of this machine's own node, running or not, or None if there is no such node.
 
-    `DFS_DATA_DIR` counts even if the folder does not exist. ConfigError: no permission.
+    `DFS_DATA_DIR` counts even if the directory does not exist. Raises ConfigError if the directory is inaccessible.
     """
     try:
-        folder = node_data_dir()
-    except ConfigError:  # there is no home folder
+        data_dir = node_data_dir()
+    except ConfigError:  # the user has no home directory
         return None
-    return folder if os.environ.get("DFS_DATA_DIR") or _exists(folder) else None
+    return data_dir if os.environ.get("DFS_DATA_DIR") or _exists(data_dir) else None
 
 
 def meant_node(data_dir: str | os.PathLike[str] | None = None) -> Meant:
-    """The node with the data in `data_dir`; None: this machine's own, otherwise one of the local cluster.
+    """Choose the node to connect to: the node in `data_dir` if given, else this machine's own node, else a local
+    cluster's.
 
-    Reads some small files and does not connect. ConfigError, StoreError: they cannot be read.
+    This reads a few small files and does not connect. Raises ConfigError or StoreError if they cannot be read.
     """
     if data_dir is not None:
         return _node_in(given_path(data_dir).absolute())
     own = own_node()
     if own is None:
         return _local_node(local_root())
-    meant = _node_in(own)
+    selected = _node_in(own)
     if os.environ.get("DFS_DATA_DIR"):
-        return meant
-    with contextlib.suppress(ConfigError):  # errors of a cluster that is not used do not matter
+        return selected
+    with contextlib.suppress(ConfigError):  # errors of an unused local cluster do not matter
         for node in _local_data_dirs(local_root())[:1]:
             other = f"; to use the local cluster instead, add --data-dir {_quoted(str(node))}"
-            return meant._replace(advice=meant.advice + other)
-    return meant
+            return selected._replace(advice=selected.advice + other)
+    return selected
 
 
 def read_cluster(root: Path) -> bytes | None:
-    """The description of the local cluster in `root`; None: there is none. ConfigError: it cannot be read."""
+    """Return the content of the local cluster's cluster.json in `root`, or None if the file does not exist.
+
+    Raises ConfigError if it cannot be read.
+    """
     path = root / CLUSTER_NAME
     try:
         return path.read_bytes()
@@ -137,7 +143,7 @@ def read_cluster(root: Path) -> bytes | None:
 
 
 class _Node(msgspec.Struct):
-    """The part of a local node's description that leads to its socket."""
+    """The fields of a node's entry in cluster.json that are needed to find its control socket."""
 
     name: str
     folder: str = ""
@@ -148,7 +154,7 @@ class _Cluster(msgspec.Struct):
 
 
 def _local_data_dirs(root: Path) -> list[Path]:
-    """The data folders of a local cluster's nodes, oldest first."""
+    """Return the data directories of a local cluster's nodes, oldest first."""
     document = read_cluster(root)
     if document is None:
         return []
@@ -160,10 +166,10 @@ def _local_data_dirs(root: Path) -> list[Path]:
 
 
 def surviving_nodes(root: Path, document: bytes) -> dict[str, Path]:
-    """The names and folders of all nodes that can be found although the description in `root` is damaged, by name.
+    """Find the nodes of a local cluster whose cluster.json is damaged. Return their directories by name, sorted.
 
-    Most nodes have their folder in `root`. Where the others are is read from what is left of the description.
-    ConfigError: none is found.
+    Most nodes have their directory in `root`. The others are recovered from the readable parts of `document`, the
+    damaged file's content. Raises ConfigError if no node is found.
     """
     import re  # rarely needed
 
@@ -176,16 +182,16 @@ def surviving_nodes(root: Path, document: bytes) -> dict[str, Path]:
     nodes = {name: found[name] for name in names if _is_node(found[name])}
     if not nodes:
         raise ConfigError(
-            f"{root / CLUSTER_NAME} is damaged, and no node was found beside it. If there are nodes in other folders,"
-            " 'dfs-core node --data-dir FOLDER/data' starts them; otherwise delete the file"
+            f"{root / CLUSTER_NAME} is damaged, and no node was found next to it. If there are nodes in other"
+            " directories, 'dfs-core node --data-dir DIR/data' starts them; otherwise delete the file"
         )
     return nodes
 
 
-def _is_node(folder: Path) -> bool:
+def _is_node(directory: Path) -> bool:
     try:
-        return (folder / DATA_NAME / MARKER_NAME).exists()
-    except OSError:  # another user's
+        return (directory / DATA_NAME / MARKER_NAME).exists()
+    except OSError:  # owned by another user
         return False
 
 
@@ -209,34 +215,34 @@ def _node_in(data_dir: Path) -> Meant:
 
 def _how_to_start(data_dir: Path) -> str:
     if not _exists(data_dir):
-        return f"there is no folder {data_dir}; {MAKE_NODE()}"
+        return f"there is no directory {data_dir}; {MAKE_NODE()}"
     if not _exists(data_dir / MARKER_NAME):
         for inside in (data_dir / DATA_NAME, data_dir / "node"):
             if _exists(inside / MARKER_NAME):
-                return f"the data folder of the node there is {inside}"
-        return f"there is no node in that folder: mount its disk, or {MAKE_NODE()}"
+                return f"the data directory of that node is {inside}"
+        return f"there is no node in that directory: mount its disk, or {MAKE_NODE()}"
     if (root := local_cluster_of(data_dir)) is not None:
-        return START_NODE(command=f"local up{_named('--root', root, local_root)}")
-    return START_NODE(command=f"node{_named('--data-dir', data_dir, node_data_dir)}")
+        return START_NODE(command=f"local up{_option_unless_default('--root', root, local_root)}")
+    return START_NODE(command=f"node{_option_unless_default('--data-dir', data_dir, node_data_dir)}")
 
 
 def local_cluster_of(data_dir: Path) -> Path | None:
-    """The folder of the local cluster to which the node in `data_dir` belongs; None: to none."""
+    """Return the root directory of the local cluster that the node in `data_dir` belongs to, or None."""
     root = data_dir.parent.parent
     return root if data_dir.name == DATA_NAME and _exists(root / CLUSTER_NAME) else None
 
 
-def _named(option: str, folder: Path, default: Callable[[], Path]) -> str:
-    """The option for this folder on a command line; empty if it is the default."""
-    with contextlib.suppress(ConfigError):  # there is no default without a home folder
-        if folder == default():
+def _option_unless_default(option: str, directory: Path, default: Callable[[], Path]) -> str:
+    """Return " OPTION DIRECTORY" for use in a suggested command, or "" if `directory` is the default."""
+    with contextlib.suppress(ConfigError):  # there is no default without a home directory
+        if directory == default():
             return ""
-    return f" {option} {_quoted(str(folder))}"
+    return f" {option} {_quoted(str(directory))}"
 
 
-def _quoted(folder: str) -> str:
+def _quoted(directory: str) -> str:
 
-    return shell_word(folder)
+    return shell_word(directory)
 
 
 def _from_environment(name: str) -> Path | None:
@@ -257,6 +263,6 @@ def _exists(path: Path) -> bool:
 def _unreadable(path: Path, error: OSError) -> ConfigError:
     if isinstance(error, PermissionError):
         return ConfigError(
-            f"{path} is another user's: run this as the user who made it, or set DFS_HOME to a folder of your own"
+            f"{path} belongs to another user: run this as that user, or set DFS_HOME to a directory of your own"
         )
-    return ConfigError(f"{path}: {error.strerror or error}; is its disk there?")
+    return ConfigError(f"{path}: {error.strerror or error}; is its disk mounted?")

@@ -1,13 +1,13 @@
-"""Opening a node's SQLite files, and converting errors of SQLite.
+"""Open a node's SQLite databases, and translate SQLite errors into dfs errors.
 
-`application_id` in the header identifies the kind of file, and `user_version` the version of its schema. Other files
-and newer schemas are refused and not changed.
+In the file header, `application_id` identifies the kind of database and `user_version` the version of its schema. A
+file of another kind, or with a newer schema, is rejected and left unchanged.
 
-Connections may be used from any thread, but by one at a time; the caller provides a lock. Transactions are always
-explicit (`isolation_level=None`).
+A connection may be used from any thread, but only by one at a time; the caller provides the lock. Transactions are
+always explicit.
 
-A killed process may have committed a transaction without syncing it. The next start can read it, but a power cut could
-undo it. `open_writable` therefore syncs the file before it is read.
+A killed process may have committed a transaction without fsyncing it. After a restart that transaction is readable, but
+a power cut could still undo it. `open_writable` therefore fsyncs the database before reading it.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ _log = logging.getLogger(__name__)
 Value = TypeVar("Value")
 
 _BUSY_TIMEOUT_MS = 10_000  # the node's lock file keeps other processes out
-_LOCKS_AT = 1 << 30  # SQLite leaves out the page there
-_ROOM_LEFT_BYTES = 64 * MIB  # beside the copy of a file that gets checksums
-_ASK_MAX = 1024  # host parameters in one query; SQLite allows 32,766
-PROBE_BYTES = 64 * 1024  # more than SQLite adds to a file at once
+_LOCK_PAGE_OFFSET = 1 << 30  # offset of SQLite's lock-byte page, which is never written
+_HEADROOM_BYTES = 64 * MIB  # must remain free after a database is copied to add checksums
+_PARAMETERS_MAX = 1024  # host parameters in one query; SQLite allows 32,766
+PROBE_BYTES = 64 * 1024  # size of the test write in `has_free_space`: more than SQLite appends in one write
 
-# SQLite reports SQLITE_FULL only if a write fails with ENOSPC. Without space for shared memory it reports SHMSIZE. A
-# quota, or an error at a sync, is reported as one of the others, which may also mean a broken disk.
+# SQLite reports SQLITE_FULL only if a write fails with ENOSPC, and SHMSIZE if there is no space for shared memory. An
+# exceeded quota or a failed fsync gives one of the codes in `_PERHAPS_FULL`, which can also mean a broken disk.
 _FULL = {apsw.SQLITE_FULL, apsw.SQLITE_IOERR_SHMSIZE}
 _PERHAPS_FULL = {
     apsw.SQLITE_IOERR_WRITE,
@@ -58,11 +58,11 @@ _DAMAGED = {
     apsw.SQLITE_IOERR_READ: "a part of it cannot be read",
     apsw.SQLITE_IOERR_CORRUPTFS: "its file system is damaged",
 }
-_DAMAGED_KINDS = {apsw.SQLITE_CORRUPT, apsw.SQLITE_NOTADB}  # with any detail
+_DAMAGED_KINDS = {apsw.SQLITE_CORRUPT, apsw.SQLITE_NOTADB}  # primary result codes: they match any extended code
 
 
 class Cursor(Protocol):
-    """The result of a query, as far as dfs uses it."""
+    """The subset of a SQLite cursor's interface that dfs uses."""
 
     def fetchone(self) -> Any: ...
     def fetchall(self) -> list[Any]: ...
@@ -72,7 +72,7 @@ class Cursor(Protocol):
 
 
 class Connection(Protocol):
-    """An open file, as far as dfs uses it."""
+    """The subset of a SQLite connection's interface that dfs uses."""
 
     @property
     def in_transaction(self) -> bool: ...
@@ -83,19 +83,23 @@ class Connection(Protocol):
     def close(self) -> None: ...
 
 
-# The damaged files that this process has met, by path. Whoever met one may go on without it; its node must not.
+# The damaged databases that this process has detected, by path. The code that hit the error may carry on without the
+# database, but the node must not.
 met_damaged: dict[str, FileDamaged] = {}
 
 
 def damaged(path: Path, reason: str) -> FileDamaged:
-    """The error for a file that does not hold what was written to it."""
+    """Record that the database at `path` is damaged, and return the FileDamaged error for the caller to raise."""
     met_damaged[str(path)] = error = FileDamaged(str(path), reason)
     return error
 
 
 @contextmanager
 def translated(path: Path) -> Iterator[None]:
-    """Convert errors of SQLite: StoreFull if there is no space, FileDamaged, or StoreError for everything else."""
+    """Translate SQLite errors raised in the block into dfs errors.
+
+    Raises StoreFull if the disk or quota is full, FileDamaged if the database is corrupt, and StoreError otherwise.
+    """
     try:
         yield
     except page_checksums.SumsHidden as error:
@@ -103,18 +107,21 @@ def translated(path: Path) -> Iterator[None]:
     except apsw.Error as error:
         code = getattr(error, "extendedresult", 0)
         if code in _FULL or (code in _PERHAPS_FULL and not has_room(path.parent)):
-            raise StoreFull(f"{path}: the disk or the quota is full; free space, then try again") from error
-        # A table or column that every such file has is missing, or the header names a format that SQLite never had.
-        is_odd = str(error).startswith(("no such ", "unsupported file format"))
-        if is_odd or code in _DAMAGED or code & 0xFF in _DAMAGED_KINDS:  # the low byte is the kind of error
+            raise StoreFull(f"{path}: the disk or the quota is full; free up space, then try again") from error
+        # Also corruption: an expected table or column is missing, or the header names a file format that never existed.
+        is_malformed = str(error).startswith(("no such ", "unsupported file format"))
+        if is_malformed or code in _DAMAGED or code & 0xFF in _DAMAGED_KINDS:  # the low byte is the primary code
             raise damaged(path, _DAMAGED.get(code, str(error))) from error
-        raise StoreError(f"{path}: {error}; check the disk and the permissions of the folder") from error
+        raise StoreError(f"{path}: {error}; check the disk and the permissions of the directory") from error
 
 
-def has_room(folder: Path) -> bool:
-    """Whether a little more can be written. True also if writing fails for another reason."""
+def has_room(directory: Path) -> bool:
+    """Test with a small write whether the directory's disk has free space.
+
+    Returns False only if the disk or quota is full; any other write error counts as True.
+    """
     try:
-        with tempfile.TemporaryFile(dir=folder) as file:
+        with tempfile.TemporaryFile(dir=directory) as file:
             file.write(secrets.token_bytes(PROBE_BYTES))  # random, since the file system may compress
             file.flush()
             os.fsync(file.fileno())
@@ -125,7 +132,7 @@ def has_room(folder: Path) -> bool:
 
 @contextmanager
 def transaction(connection: Connection) -> Iterator[None]:
-    """Commit at the end of the block, or roll back after an exception."""
+    """Run the block in a write transaction: commit at the end, or roll back on an exception."""
     connection.execute("BEGIN IMMEDIATE")
     try:
         yield
@@ -138,12 +145,12 @@ def transaction(connection: Connection) -> Iterator[None]:
 
 @contextmanager
 def snapshot(connection: Connection) -> Iterator[None]:
-    """All reads in the block see the same state."""
+    """Run the block in a read transaction, so that all its queries see the same snapshot of the database."""
     connection.execute("BEGIN")
     try:
         yield
     finally:
-        if connection.in_transaction:  # SQLite ends it itself if reading fails
+        if connection.in_transaction:  # SQLite ends the transaction itself if a read fails
             connection.execute("ROLLBACK")
 
 
@@ -157,12 +164,14 @@ def open_writable(
     page_bytes: int = 4096,
     newest_version: int = 0,
 ) -> Connection:
-    """Open the file at `path`, creating it with `schema` if necessary.
+    """Open the database at `path` for writing, creating it with `schema` if necessary.
 
-    `synced`: committed transactions survive a power cut (`synchronous=FULL`). Otherwise they survive the end of the
-    process, and after a power cut the file is intact but may lack the newest ones (`NORMAL`). `page_bytes`: the page
-    size of a new file. `newest_version`: the newest readable schema, if it is not the one of a new file. StoreError:
-    another kind of file, a newer schema, or it cannot be opened.
+    If `durable` is true, committed transactions survive a power cut (`synchronous=FULL`). Otherwise they survive a
+    crash of the process, and after a power cut the file is intact but may lack the newest ones (`NORMAL`). `marker` is
+    the expected `application_id`. `page_bytes` is the page size of a new file. `newest_version` is the newest schema
+    version that can be read, if that is higher than `schema_version`.
+
+    Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
     """
     with translated(path), our_errors(path):
         fresh = not path.exists()
@@ -177,11 +186,11 @@ def open_writable(
                 _check_wal(connection, path)
             _check_length(connection, path)
             if not blank:
-                connection = _with_sums(connection, path)
+                connection = _with_checksums(connection, path)
             connection.execute(f"PRAGMA page_size = {page_bytes}")
             connection.execute("PRAGMA journal_mode = WAL")
             connection.execute(f"PRAGMA synchronous = {'FULL' if synced else 'NORMAL'}")
-            if synced:  # `_check_wal` would take the pages of an unfinished transaction for lost ones
+            if synced:  # `_check_wal` would mistake spilled pages of an open transaction for lost commits
                 connection.execute("PRAGMA cache_spill = OFF")
             connection.execute("PRAGMA fullfsync = 1")  # macOS: fsync does not flush the drive's cache
             connection.execute("PRAGMA checkpoint_fullfsync = 1")
@@ -200,40 +209,45 @@ def open_writable(
 
 
 def _check_wal(connection: apsw.Connection, path: Path) -> None:
-    """FileDamaged: commits that were synced are lost."""
+    """Raise FileDamaged if damage in the write-ahead log has made SQLite drop durable commits."""
     wal = path.with_name(f"{path.name}-wal")
     if not wal.exists():
         return
     page_bytes = int(str(connection.execute("PRAGMA page_size").get))
     frames, _ = connection.wal_checkpoint(mode=apsw.SQLITE_CHECKPOINT_NOOP)
-    if frames < 0:  # a power cut has brought back the deleted log of a file that has none
+    if frames < 0:  # the database is not in WAL mode; a power cut has brought back its deleted WAL
         return
     with closing(Wal(wal, page_bytes, frames)) as log:
         lost = log.lost_commits()
         if lost > 1 or (
             lost and written_since_boot(wal, path.with_name(f"{path.name}-shm")) and not log.ends_in_commit()
         ):
-            connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)  # closing would delete them
-            raise damaged(path, f"{lost} commits are behind a damaged part of its write-ahead log")
-    if lost:  # not acknowledged; the next commit may be shorter, and the rest of this one would then look like damage
+            # A checkpoint on close would delete those commits
+            connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
+            raise damaged(path, f"damage in its write-ahead log makes {lost} commits unreadable")
+    # This commit was never acknowledged. Remove it: if the next one is shorter, the remainder would look like damage.
+    if lost:
         connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
 
 
 def _check_length(connection: apsw.Connection, path: Path) -> None:
-    """FileDamaged: the file lacks its end. SQLite would read zeros there, and not compare their checksum."""
+    """Raise FileDamaged if the file is truncated. SQLite would read the missing pages as zeros, unverified."""
     page_bytes, pages = (int(str(connection.execute(f"PRAGMA {name}").get)) for name in ("page_size", "page_count"))
-    lacking = set(range(path.stat().st_size // page_bytes + 1, pages + 1)) - {_LOCKS_AT // page_bytes + 1}
+    missing = set(range(path.stat().st_size // page_bytes + 1, pages + 1)) - {_LOCK_PAGE_OFFSET // page_bytes + 1}
     wal = path.with_name(f"{path.name}-wal")
-    if lacking and wal.exists():  # they are moved from there later
+    if missing and wal.exists():  # pages that are still in the WAL reach the file at the next checkpoint
         with closing(Wal(wal, page_bytes, 0)) as log:
-            lacking -= {number for number, _ in log.pages()}
-    if lacking:
+            missing -= {number for number, _ in log.pages()}
+    if missing:
         connection.config(apsw.SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1)
-        raise damaged(path, f"its end is missing: {len(lacking)} pages")
+        raise damaged(path, f"its end is missing ({len(missing)} pages)")
 
 
-def _with_sums(connection: apsw.Connection, path: Path) -> apsw.Connection:
-    """The same file with checksums, if it was written by a release without them and there is room for a copy."""
+def _with_checksums(connection: apsw.Connection, path: Path) -> apsw.Connection:
+    """Add page checksums to a database from a release that had none, if there is enough space to copy it.
+
+    Returns the connection to use from now on; `connection` may have been closed.
+    """
     if page_checksums.MISSING or connection.execute("PRAGMA checksum_verification").fetchall() == [("1",)]:
         return connection
     connection.close()
@@ -244,22 +258,24 @@ def _with_sums(connection: apsw.Connection, path: Path) -> apsw.Connection:
 
 
 def renew_sums(path: Path) -> bool:
-    """Write all checksums of a file anew that is not in use. False: there is no room for a copy of it."""
-    path.with_name(f"{path.name}.new").unlink(missing_ok=True)  # of an interrupted start
+    """Recompute all page checksums of a database that is not in use. Returns False if there is no space to copy it."""
+    path.with_name(f"{path.name}.new").unlink(missing_ok=True)  # left over from an interrupted attempt
     size_bytes = path.stat().st_size
-    if shutil.disk_usage(path.parent).free >= size_bytes + _ROOM_LEFT_BYTES:
-        _log.info("%s gets new checksums (%d MiB)", path, size_bytes // MIB)
-        with suppress(apsw.FullError):  # a quota
+    if shutil.disk_usage(path.parent).free >= size_bytes + _HEADROOM_BYTES:
+        _log.info("writing new page checksums for %s (%d MiB)", path, size_bytes // MIB)
+        with suppress(apsw.FullError):  # a quota can still be exceeded
             page_checksums.renew(path)
             return True
-    _log.warning("%s is used without checksums: there is no room for a copy; the next start tries again", path)
+    _log.warning(
+        "%s is used without checksums: adding them needs free space for a copy; will retry at the next start", path
+    )
     return False
 
 
 def sync_committed(path: Path) -> None:
-    """Make every committed transaction of the SQLite file at `path` durable.
+    """Make every committed transaction of the SQLite database at `path` durable.
 
-    They are in the write-ahead log, or were synced when they were moved to the file. Readers do not block this.
+    Only the write-ahead log needs an fsync, since checkpoints fsync the main file. Readers do not block this.
     """
     log = path.with_name(f"{path.name}-wal")
     if log.exists():
@@ -267,7 +283,10 @@ def sync_committed(path: Path) -> None:
 
 
 def open_readonly(path: Path, *, marker: int, schema_version: int, newest_version: int = 0) -> Connection:
-    """Open an existing file for reading only. Errors as for `open_writable`."""
+    """Open an existing database read-only.
+
+    Raises StoreError if the file is of another kind, has a newer schema, is damaged or cannot be opened.
+    """
     with translated(path):
         connection = _connect(path, "ro")
         try:
@@ -279,7 +298,10 @@ def open_readonly(path: Path, *, marker: int, schema_version: int, newest_versio
 
 
 def check_pages(connection: Connection, path: Path) -> None:
-    """Read all pages of an open file. FileDamaged, StoreError."""
+    """Read and check all pages of an open database.
+
+    Raises FileDamaged if it is corrupt, and StoreError for other SQLite errors.
+    """
     with translated(path):
         (found,) = connection.execute("PRAGMA quick_check(1)").fetchone()
     if found != "ok":
@@ -287,11 +309,11 @@ def check_pages(connection: Connection, path: Path) -> None:
 
 
 def replace_content(connection: Connection, source: Path) -> None:
-    """Replace everything in an open file by the content of `source`, which nobody uses, in one transaction.
+    """Replace the whole content of an open database with the database `source`, in one transaction.
 
-    Pages are copied as they are, so `source` must have checksums.
+    `source` must not be in use. Pages are copied unchanged, so it must have page checksums.
 
-    StoreError: nothing has changed.
+    Raises StoreError if the copy fails; the open database is then unchanged.
     """
     assert isinstance(connection, apsw.Connection)
     with (
@@ -305,9 +327,10 @@ def replace_content(connection: Connection, source: Path) -> None:
 
 
 def copy_content(source: Path, target: Path) -> None:
-    """Copy a file, which may be in use, to the new file `target`. On disk when this returns.
+    """Copy a database, which may be in use, to the new file `target`, and fsync the copy.
 
-    FileDamaged: `source` is damaged. StoreError: an incomplete `target` may be left.
+    Raises FileDamaged if `source` is damaged, and StoreError for other failures. Either may leave an incomplete
+    `target`.
     """
     with translated(source), our_errors(target):
         page_checksums.copy(source, target)
@@ -326,7 +349,7 @@ def _header(connection: Connection) -> tuple[int, int]:
 
 
 def _is_blank(connection: Connection) -> bool:
-    """Whether the file is new, or its creation was interrupted before the schema existed."""
+    """Return whether the database is new, or its creation was interrupted before the schema was written."""
     tables = connection.execute("SELECT 1 FROM sqlite_schema LIMIT 1").fetchone()
     return tables is None and _header(connection) == (0, 0)
 
@@ -335,38 +358,40 @@ def _check_header(connection: Connection, path: Path, marker: int, schema_versio
     found_marker, found_version = _header(connection)
     if found_marker != marker:
         raise StoreError(
-            f"{path} is not a file of this kind (marker {found_marker:08x}, want {marker:08x}):"
+            f"{path} is not the expected kind of database (marker {found_marker:08x}, expected {marker:08x}):"
             " move it away, it is in the wrong place"
         )
     newest = max(schema_version, newest_version)
     if found_version > newest:
         raise StoreError(
-            f"{path} was written by a newer dfs (schema {found_version}, this one knows up to {newest}): upgrade dfs"
+            f"{path} was written by a newer dfs (schema {found_version}; this dfs supports up to {newest}): upgrade dfs"
         )
     if found_version < schema_version:
-        raise StoreError(f"{path} has schema {found_version}, which no released dfs ever wrote; want {schema_version}")
+        raise StoreError(
+            f"{path} has schema {found_version}, which no released dfs ever wrote; expected {schema_version}"
+        )
 
 
-def sync_folder(folder: Path) -> None:
-    """Make the names in `folder` durable. StoreError."""
-    with our_errors(folder):
-        fsync.sync_path(folder)
+def sync_folder(directory: Path) -> None:
+    """Fsync a directory, making its entries durable. Raises StoreError on failure."""
+    with our_errors(directory):
+        fsync.sync_path(directory)
 
 
 def sync_file(path: Path) -> None:
-    """Make a file and its name durable. StoreError."""
+    """Fsync a file and its parent directory, making content and name durable. Raises StoreError on failure."""
     with our_errors(path):
         fsync.sync_path(path)
     sync_folder(path.parent)
 
 
 def in_groups(values: Iterable[Value]) -> Iterator[tuple[str, list[Value]]]:
-    """Different values in groups, each with the `IN (…)` that asks for them.
+    """Split the distinct `values` into batches, and yield an SQL clause `IN (?, …)` and its parameters for each.
 
-    The last one is repeated up to a power of two, which limits the number of statements.
+    Each batch is padded to a power of two by repeating its last value, which limits the number of prepared statements.
     """
-    asked = list(dict.fromkeys(values))
-    for start in range(0, len(asked), _ASK_MAX):
-        some = asked[start : start + _ASK_MAX]
-        some += some[-1:] * ((1 << (len(some) - 1).bit_length()) - len(some))
-        yield f"IN ({', '.join('?' * len(some))})", some
+    distinct = list(dict.fromkeys(values))
+    for start in range(0, len(distinct), _PARAMETERS_MAX):
+        batch = distinct[start : start + _PARAMETERS_MAX]
+        batch += batch[-1:] * ((1 << (len(batch) - 1).bit_length()) - len(batch))
+        yield f"IN ({', '.join('?' * len(batch))})", batch

@@ -1,10 +1,10 @@
-"""SQLite with a checksum in every page of a file.
+"""Open SQLite databases with a checksum in every page, to detect silent corruption.
 
-`cksumvfs`, an extension by SQLite's authors, keeps a checksum in the last 8 bytes of each page, which the file's header
-reserves. Reading a page whose checksum is wrong fails with SQLITE_IOERR_DATA. Other programs can read and write such a
-file, but leave old checksums in the pages that they change.
+`cksumvfs`, an extension by SQLite's authors, stores a checksum in the last 8 bytes of each page, which the file header
+marks as reserved. Reading a page with a wrong checksum fails with SQLITE_IOERR_DATA. Other programs can read and write
+such a file, but they leave stale checksums in the pages that they change.
 
-Where the extension is missing, files are used without checksums, and `MISSING` says why.
+If the extension cannot be loaded, databases are used without checksums, and `MISSING` holds the reason.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ import apsw
 from dfs_core.db.wal_check import add_up
 from dfs_core.disk import fsync
 
-_RESERVED_BYTES = 8  # the number that switches the extension on
-_HEADER_BYTES, _PAGE_SIZE_AT, _RESERVED_AT = 100, 16, 20  # of a file, and where it has these numbers
+_RESERVED_BYTES = 8  # reserving exactly this many bytes per page enables the extension
+_HEADER_BYTES, _PAGE_SIZE_AT, _RESERVED_AT = 100, 16, 20  # size of the file header, and offsets in it
 _PAGE_BYTES_MAX = 65_536
 _BUSY_TIMEOUT_MS = 10_000
-_STATEMENTS = 256  # compiled ones that a connection keeps
+_STATEMENTS = 256  # size of each connection's cache of prepared statements
 
 
 def _extension() -> str:
-    """The path of the extension. `apsw.sqlite_extra` knows it, too, but its import takes 20 ms of each start."""
+    """Return the path of the cksumvfs library. `apsw.sqlite_extra` could find it, but takes 20 ms to import."""
     found = sorted(Path(apsw.__file__).parent.glob("sqlite_extra_binaries/cksumvfs.*"))
     if not found:
         raise LookupError("it was not installed")
@@ -35,27 +35,33 @@ def _extension() -> str:
 
 
 def _load() -> tuple[str, str, str]:
-    """The names of SQLite's usual file system and of the one with checksums, and why the second is missing."""
-    usual = apsw.vfs_names()[0]
+    """Load cksumvfs. Return the name of SQLite's default VFS, the name of the checksum VFS, and an error text.
+
+    The error text is empty on success. On failure, both names are the default VFS.
+    """
+    default = apsw.vfs_names()[0]
     connection = apsw.Connection(":memory:")
     try:
         connection.enable_load_extension(True)
         connection.load_extension(_extension())
     except (apsw.Error, LookupError, OSError) as error:
-        return usual, usual, f"apsw {apsw.apsw_version()} cannot load its extension cksumvfs: {error}"
+        return default, default, f"apsw {apsw.apsw_version()} cannot load its extension cksumvfs: {error}"
     finally:
         connection.close()
-    return usual, "cksmvfs", ""
+    return default, "cksmvfs", ""
 
 
 _UNCHECKED, _CHECKED, MISSING = _load()
 
 
-unchecked: set[Path] = set()  # files with old checksums, for which there is no room to write them anew
+unchecked: set[Path] = set()  # databases with stale checksums that could not be rewritten for lack of space
 
 
 def connect(path: Path, *, mode: str, checked: bool = True) -> apsw.Connection:
-    """Open a file. `mode`: `ro` or `rw`. An empty file gets checksums. apsw.Error."""
+    """Open a database with `mode` "ro" or "rw". Checksums are enabled if the file is empty and opened for writing.
+
+    If `checked` is false, checksums are neither verified nor written. Raises apsw.Error if the file cannot be opened.
+    """
     flags = apsw.SQLITE_OPEN_READWRITE if mode == "rw" else apsw.SQLITE_OPEN_READONLY
     connection = apsw.Connection(
         _uri(path, mode, checked), flags | apsw.SQLITE_OPEN_URI, statementcachesize=_STATEMENTS
@@ -71,13 +77,15 @@ def _uri(path: Path, mode: str, checked: bool) -> str:
 
 
 class SumsHidden(Exception):
-    """The pages of a file have checksums, but its header denies it, so SQLite would not compare them."""
+    """A database has page checksums, but its damaged header marks them as absent, so SQLite would not verify them."""
 
 
 def has_sums(path: Path) -> bool:
-    """Whether the pages of a file have checksums. SumsHidden, OSError.
+    """Return whether the database at `path` has page checksums.
 
-    The file may not be in use: closing it ends the locks of this process.
+    The database must not be open in this process, since closing any descriptor of a file drops the process's POSIX
+    locks on it. Raises ChecksumFlagLost if the pages have checksums but the header does not declare them, and OSError
+    if the file cannot be read.
     """
     page = _first_page(path)
     if len(page) < _HEADER_BYTES or page[_RESERVED_AT] == _RESERVED_BYTES:
@@ -89,7 +97,10 @@ def has_sums(path: Path) -> bool:
 
 
 def were_written(path: Path) -> bool:
-    """Whether the first page has a right checksum. Other programs reserve the bytes in a copy and leave them empty."""
+    """Return whether the first page has a valid checksum, which shows that checksums were really written.
+
+    When another program copies a database, it reserves the bytes for the checksums but leaves them empty.
+    """
     page = _first_page(path)
     return len(page) >= _HEADER_BYTES and page[_RESERVED_AT] == _RESERVED_BYTES and fits(page)
 
@@ -99,20 +110,20 @@ def _first_page(path: Path) -> bytearray:
         page = bytearray(file.read(_PAGE_BYTES_MAX))
     if len(page) >= _HEADER_BYTES:
         (size,) = struct.unpack_from(">H", page, _PAGE_SIZE_AT)
-        del page[size if size > 1 else _PAGE_BYTES_MAX :]  # 1 stands for the largest
+        del page[size if size > 1 else _PAGE_BYTES_MAX :]  # SQLite encodes the largest page size as 1
     return page
 
 
 def fits(page: bytes | bytearray) -> bool:
-    """Whether the checksum of a page is right."""
+    """Return whether the checksum in the last 8 bytes of a page matches its content."""
     return len(page) % 8 == 0 and struct.pack("<2I", *add_up(bytes(page[:-8]))) == page[-8:]
 
 
 def copy(source: Path, target: Path, *, checked: bool = True) -> None:
-    """Copy all rows of `source` to the new file `target`, which gets checksums. On disk when this returns.
+    """Copy all rows of `source`, which may be in use, to the new database `target` with page checksums, and fsync it.
 
-    `source` may be in use. `VACUUM INTO` leaves out the checksums of all pages that it writes before the first one.
-    apsw.Error, OSError: an incomplete `target` may be left.
+    `VACUUM INTO` cannot be used: it omits the checksum of every page that it writes before page 1. Raises apsw.Error or
+    OSError on failure, which may leave an incomplete `target`.
     """
     target.unlink(missing_ok=True)
     os.close(os.open(target, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
@@ -122,7 +133,7 @@ def copy(source: Path, target: Path, *, checked: bool = True) -> None:
         run("ATTACH ? AS source", (_uri(source, "ro", checked),))
         run("PRAGMA main.journal_mode = OFF")
         run("PRAGMA main.synchronous = OFF")
-        for setting in ("page_size", "application_id"):  # the second writes the first page
+        for setting in ("page_size", "application_id"):  # setting application_id writes the first page
             run(f"PRAGMA main.{setting} = {run(f'PRAGMA source.{setting}').get}")
         run("BEGIN")
         run(f"PRAGMA main.user_version = {run('PRAGMA source.user_version').get}")
@@ -142,17 +153,18 @@ def copy(source: Path, target: Path, *, checked: bool = True) -> None:
 
 
 def renew(path: Path) -> None:
-    """Write all checksums of a file anew, without comparing the old ones. The file may not be in use.
+    """Recompute all page checksums of a database, without verifying the old ones. The database must not be in use.
 
-    After a crash, the file is there with old or with new checksums. apsw.Error, OSError: nothing has changed.
+    The file is replaced atomically, so after a crash it has either the old or the new checksums. Raises apsw.Error or
+    OSError on failure; the content is then unchanged.
     """
     with closing(connect(path, mode="rw", checked=False)) as connection:
         connection.set_busy_timeout(_BUSY_TIMEOUT_MS)
-        if connection.execute("PRAGMA journal_mode = DELETE").get != "delete":  # moves all into the file, without a WAL
-            raise apsw.BusyError("another process uses it")
-    for suffix in ("-wal", "-journal"):  # a power cut may have brought them back
+        if connection.execute("PRAGMA journal_mode = DELETE").get != "delete":  # checkpoints and removes the WAL
+            raise apsw.BusyError("another process is using the database")
+    for suffix in ("-wal", "-journal"):  # a power cut may have undone their deletion
         path.with_name(path.name + suffix).unlink(missing_ok=True)
-    fsync.sync_path(path.parent)  # and must not do so again: they do not fit the new file
+    fsync.sync_path(path.parent)  # they must not reappear, since they do not match the new file
     renewed = path.with_name(f"{path.name}.new")
     try:
         copy(path, renewed, checked=False)

@@ -1,13 +1,15 @@
-"""Finds commits in SQLite's write-ahead log (WAL) that SQLite does not read any more.
+"""Detect commits that SQLite has dropped from a damaged write-ahead log (WAL).
 
-SQLite ends a WAL in silence at the first damaged frame, and so drops all later commits. What this looks like after a
-crash, if every commit is synced: a power cut leaves at most the commit that was being written. The end of a process
-leaves nothing, since the system keeps what it wrote, or a last frame whose page was not written any more.
+SQLite silently treats the first damaged frame as the end of the WAL, and so drops all later commits. If every commit is
+fsynced, damage can be told from a crash by what follows that end. A power cut leaves at most the one commit that was
+being written. A process crash leaves either nothing, since the kernel keeps what was written, or one last frame without
+its page.
 
     header   32 bytes: magic, version, page size, checkpoint, two salts, checksum of these
     frame    24 bytes: page number, pages in the file after a commit or 0, both salts, checksum; then the page
 
-Frames of an earlier use of the file have other salts. A frame's checksum includes that of the frame before it.
+Frames left over from before the WAL was last reset have different salts. Each frame's checksum continues from the
+checksum of the previous frame.
 """
 
 from __future__ import annotations
@@ -19,12 +21,15 @@ from pathlib import Path
 
 from dfs_core.disk.safe_open import data_end, open_file
 
-_HEADER_BYTES, _FRAME_BYTES = 32, 24  # the latter without the page
+_HEADER_BYTES, _FRAME_BYTES = 32, 24  # `_FRAME_BYTES` is the frame header, without the page
 _CLOCK_ERROR_S = 60.0
 
 
 def add_up(data: bytes, before: tuple[int, int] = (0, 0), order: str = "<") -> tuple[int, int]:
-    """SQLite's checksum: two sums of 32-bit numbers, each of which includes the other."""
+    """Compute SQLite's WAL checksum of `data`: two interdependent sums of 32-bit words.
+
+    `before` is the checksum to continue from, and `order` is the byte order in `struct` notation.
+    """
     one, two = before
     numbers = struct.unpack(f"{order}{len(data) // 4}I", data)
     for even, odd in zip(numbers[::2], numbers[1::2], strict=True):
@@ -34,10 +39,10 @@ def add_up(data: bytes, before: tuple[int, int] = (0, 0), order: str = "<") -> t
 
 
 class Wal:
-    """A WAL of which SQLite reads the first `frames` frames. Close it."""
+    """A reader for a raw WAL file, of which SQLite accepts only the first `frames` frames. The caller must close it."""
 
     def __init__(self, path: Path, page_bytes: int, frames: int) -> None:
-        """OSError."""
+        """Open the WAL at `path`. Raises OSError if it cannot be read."""
         self._file = open_file(path)
         self.size = data_end(self._file, 0)
         self._step, self._end = _FRAME_BYTES + page_bytes, _HEADER_BYTES + frames * (_FRAME_BYTES + page_bytes)
@@ -45,14 +50,13 @@ class Wal:
         self._order = ">" if header[3:4] and header[3] & 1 else "<"
         self._salts = header[16:24]
         if len(header) == _HEADER_BYTES and not frames and add_up(header[:24], order=self._order) != _pair(header[24:]):
-            self._salts = os.pread(self._file, 8, _HEADER_BYTES + 8)  # the header is wrong: those of the first frame
+            self._salts = os.pread(self._file, 8, _HEADER_BYTES + 8)  # damaged header: use the first frame's salts
 
     def close(self) -> None:
-        """Close the file."""
         os.close(self._file)
 
     def lost_commits(self) -> int:
-        """The number of commits behind the end."""
+        """Return the number of commits after the last frame that SQLite accepts."""
         found = 0
         for at in range(self._end, self.size, self._step):
             frame = os.pread(self._file, _FRAME_BYTES, at)
@@ -60,7 +64,7 @@ class Wal:
         return found
 
     def pages(self) -> Iterator[tuple[int, bytes]]:
-        """The number and content of each page of all commits, in order, also behind the end."""
+        """Yield the page number and content of every committed page in order, including those that SQLite ignores."""
         commit: list[tuple[int, bytes]] = []
         for at in range(_HEADER_BYTES, self.size, self._step):
             frame = os.pread(self._file, self._step, at)
@@ -71,7 +75,7 @@ class Wal:
                     commit.clear()
 
     def ends_in_commit(self) -> bool:
-        """Whether the first wrong frame ends a commit, as if the process had ended while it wrote this frame."""
+        """Return whether the first invalid frame is a commit frame, as when the process died while writing it."""
         at = self._end
         before = os.pread(self._file, 8, at - self._step + 16 if at > _HEADER_BYTES else 24)
         while len(frame := os.pread(self._file, self._step, at)) == self._step:
@@ -88,13 +92,14 @@ def _pair(data: bytes) -> tuple[int, int]:
 
 
 def written_since_boot(path: Path, just_changed: Path) -> bool:
-    """Whether a file was changed after the machine was started, so that no power cut can have undone a change.
+    """Return whether `path` was modified since the machine booted, so that no power cut can have undone a write.
 
-    `just_changed`: any file that was changed a moment ago. False if the system does not tell when it was started.
+    `just_changed` is any file that was modified a moment ago; its mtime serves as the current time. Returns False if
+    the system does not report its boot time.
     """
     try:
-        facts = Path("/proc/stat").read_text().splitlines()
+        lines = Path("/proc/stat").read_text().splitlines()
     except OSError:
         return False
-    started = next((float(line.split()[1]) for line in facts if line.startswith("btime ")), float("inf"))
-    return started + _CLOCK_ERROR_S < path.stat().st_mtime <= just_changed.stat().st_mtime
+    boot_time = next((float(line.split()[1]) for line in lines if line.startswith("btime ")), float("inf"))
+    return boot_time + _CLOCK_ERROR_S < path.stat().st_mtime <= just_changed.stat().st_mtime

@@ -1,8 +1,11 @@
-"""Errors of a node's disk: those of the whole disk become a StoreError with advice, those of one file are passed over.
+"""Classify I/O errors on a node's disk: do they affect one file or the whole disk?
 
-After a power cut, a single file may have a damaged inode, so that it can be neither read nor replaced nor deleted. That
-costs this file, and must not keep the node from working with all others. File systems report damage with many errors,
-so each counts as damage that has no other meaning.
+An error that affects the whole disk becomes a StoreError with advice. An error that affects one file is logged, and the
+file is skipped.
+
+After a power cut, a file may have a damaged inode, so that it cannot be read, replaced or deleted. That file is lost,
+but the node must keep working with all the others. File systems report damage with many different error codes, so every
+code without another known meaning counts as damage.
 """
 
 from __future__ import annotations
@@ -19,10 +22,10 @@ from dfs_core.errors import StoreError, StoreFull
 _log = logging.getLogger(__name__)
 
 _HINTS = {
-    errno.ENOSPC: "free space on that disk, then try again",
-    errno.EDQUOT: "free space or raise the quota, then try again",
+    errno.ENOSPC: "free up space on that disk, then try again",
+    errno.EDQUOT: "free up space or raise the quota, then try again",
     errno.EROFS: "the disk is read-only: check it, mount it writable, then start the node again",
-    errno.EIO: "the disk fails: save what it holds, replace it, then let the cluster fill the new one",
+    errno.EIO: "the disk is failing: back up its data, replace it, then let the cluster fill the new one",
     errno.EACCES: "give the user who runs the node access to it",
     errno.EPERM: "give the user who runs the node access to it",
     errno.ENOENT: "is its disk mounted?",
@@ -30,9 +33,9 @@ _HINTS = {
     errno.ENOTSUP: "use a disk with a file system that has permissions and hard links",
 }
 NO_ROOM = {errno.ENOSPC, errno.EDQUOT}
-_OF_ONE_FILE = {errno.EBADMSG, errno.ENOTDIR, errno.ELOOP, getattr(errno, "EUCLEAN", errno.EBADMSG)}
+_SINGLE_FILE_ERRORS = {errno.EBADMSG, errno.ENOTDIR, errno.ELOOP, getattr(errno, "EUCLEAN", errno.EBADMSG)}
 _REFUSED = {errno.EPERM, errno.EACCES, errno.EBUSY}
-_NO_DAMAGE = {  # the file is missing, or the disk, the process or its user cannot do it, whatever the file
+_NO_DAMAGE = {  # the file is missing, or the cause lies with the disk, the process or its user
     *_REFUSED,
     *NO_ROOM,
     errno.ENOENT,
@@ -49,25 +52,28 @@ _NO_DAMAGE = {  # the file is missing, or the disk, the process or its user cann
     errno.ETIMEDOUT,
     errno.ENOTCONN,
 }
-_NAMED_MAX = 1000
-passed_over: set[str] = set()  # files that were passed over
+_LOGGED_FILES_MAX = 1000
+passed_over: set[str] = set()  # paths of the skipped files that have been logged
 
 
 def is_damage(error: OSError) -> bool:
-    """Whether the error says that this file is damaged. The disk may serve all others."""
+    """Return whether the error means that this one file is damaged, while other files on the disk may be fine."""
     return error.errno not in _NO_DAMAGE
 
 
 def may_be_the_disk(error: OSError) -> bool:
-    """Whether a disk that is away gives this error for each of its files."""
-    return error.errno not in _OF_ONE_FILE
+    """Return whether a disconnected or failed disk could give this error for all its files."""
+    return error.errno not in _SINGLE_FILE_ERRORS
 
 
 def content_of(path: str | Path, size_max: int = SMALL_BYTES_MAX) -> bytes:
-    """As `read_small`, but a damaged file counts as empty, and the log names it. Other errors are raised."""
+    """Read up to `size_max` bytes of a file. If the file is damaged, log a warning and return no bytes.
+
+    Raises OSError for errors that do not indicate damage, such as a missing file.
+    """
     try:
         return read_small(path, size_max)
-    except NotADirectoryError:  # there is no such folder
+    except NotADirectoryError:  # the parent directory does not exist
         raise
     except OSError as error:
         if not is_damage(error):
@@ -77,26 +83,27 @@ def content_of(path: str | Path, size_max: int = SMALL_BYTES_MAX) -> bytes:
 
 
 def pass_over(path: str | Path, error: OSError, *, deleting: bool = False, others_work: bool = False) -> None:
-    """Go on without a damaged file, or one that cannot be deleted, and name it in the log once.
+    """Skip a file that is damaged or cannot be deleted, and log a warning once per file.
 
-    Raises the error unless it concerns this file alone. `others_work`: this user may use others there.
+    Re-raises `error` unless it affects only this file. A permission or busy error counts as such only if the caller was
+    `deleting` the file, or if `others_work` is true, meaning that other files in the directory are accessible.
     """
     if not is_damage(error) and not ((deleting or others_work) and error.errno in _REFUSED):
         raise error
-    if str(path) not in passed_over and len(passed_over) < _NAMED_MAX:
+    if str(path) not in passed_over and len(passed_over) < _LOGGED_FILES_MAX:
         passed_over.add(str(path))
-        what = "cannot be deleted and stays" if deleting else "is damaged and counts as missing"
+        what = "cannot be deleted and is left in place" if deleting else "is damaged and counts as missing"
         advice = _HINTS[errno.EACCES] if error.errno == errno.EACCES else "stop the node and check the file system"
         _log.warning("%s %s (%s): %s", path, what, error.strerror or error, advice)
 
 
 def store_error(error: OSError, path: str | Path) -> StoreError:
-    """The StoreError for an OSError, which says what to do. `path`: the file, or a folder with it."""
-    named = error.filename2 or error.filename  # of two names, the first is that of an unfinished file
-    if str(named).startswith(f"{path}/"):
-        path = named
+    """Convert an OSError into a StoreError with advice. `path` is the affected file, or a directory above it."""
+    filename = error.filename2 or error.filename  # if there are two names, the first is a temporary file
+    if str(filename).startswith(f"{path}/"):
+        path = filename
     kind = StoreFull if error.errno in NO_ROOM else StoreError
-    hint = _HINTS.get(error.errno or 0, "check the disk and the permissions of the folder")
+    hint = _HINTS.get(error.errno or 0, "check the disk and the permissions of the directory")
     return kind(f"{path}: {error.strerror or error}; {hint}")
 
 

@@ -1,9 +1,9 @@
-"""Making files and names durable, so that a power cut cannot undo them.
+"""Make files and directory entries durable, so that a power cut cannot undo them.
 
-On Linux, fsync does this. On macOS it does not flush the drive's cache, but `fcntl(F_FULLFSYNC)` does. File systems
-without it (SMB shares) return an error, and fsync is used.
+On Linux, fsync is enough. On macOS, fsync does not flush the drive's cache, so `fcntl(F_FULLFSYNC)` is used. File
+systems that do not support it (SMB shares) fall back to fsync.
 
-All functions block and raise OSError.
+All functions do blocking I/O and raise OSError on failure.
 """
 
 from __future__ import annotations
@@ -21,33 +21,36 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
-_MANY = 32  # for more files, syncing the complete file system is faster
-_AT_ONCE = 4  # files
-_SYNCFS_REPORTS = (5, 8)  # Linux before this returns 0 from syncfs although writing failed
-_NOT_KNOWN = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL}
+_SYNCFS_FILES_MIN = 32  # from this many files on, flushing the whole file system is faster
+_CONCURRENCY = 4  # concurrent fsync calls
+_SYNCFS_KERNEL_MIN = (5, 8)  # older Linux kernels return 0 from syncfs even if a write failed
+_UNSUPPORTED = {errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL}
 
 
 def sync_file(file: int) -> None:
-    """Make the content and size of an open file, or the names in an open folder, durable."""
+    """Make the content and size of an open file, or the entries of an open directory, durable."""
     if sys.platform == "darwin":
         try:
             fcntl.fcntl(file, fcntl.F_FULLFSYNC)
             return
         except OSError as error:
-            if error.errno not in _NOT_KNOWN:
+            if error.errno not in _UNSUPPORTED:
                 raise
     os.fsync(file)
 
 
 def drop_cached(file: int, start: int = 0, length: int = 0) -> None:
-    """Release the memory in which the system caches this synced part of a file (0: up to the end), if possible."""
+    """Ask the kernel to drop an already flushed byte range of a file from the page cache.
+
+    A `length` of 0 means up to the end of the file. Does nothing where this is not supported.
+    """
     if hasattr(os, "posix_fadvise"):
         with contextlib.suppress(OSError):  # only a hint, which some file systems refuse
             os.posix_fadvise(file, start, length, os.POSIX_FADV_DONTNEED)
 
 
 def sync_path(path: Path | str) -> None:
-    """Make the file or folder at `path` durable. A file's name needs a sync of its folder."""
+    """Fsync the file or directory at `path`. To make a file's name durable, also fsync its parent directory."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         sync_file(file)
@@ -56,58 +59,64 @@ def sync_path(path: Path | str) -> None:
 
 
 def place_of(path: StrPath) -> tuple[str, str]:
-    """The folder that contains the name of this file, and the name."""
-    folder, name = os.path.split(path)
-    return folder or os.curdir, name
+    """Split `path` into its parent directory ("." if it has none) and its file name."""
+    directory, name = os.path.split(path)
+    return directory or os.curdir, name
 
 
 def sync_files(paths: Sequence[str]) -> None:
-    """Make these files durable. Many files need one wait for each file system that supports it, few wait together."""
-    folders = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= _MANY else set()
-    devices = {os.stat(folder).st_dev: folder for folder in folders}
-    if not devices or not all(_sync_file_system(folder) for folder in devices.values()):
-        from concurrent.futures import ThreadPoolExecutor  # most commands sync nothing
+    """Make these files durable: many with one `syncfs` per file system if possible, otherwise with parallel fsyncs."""
+    directories = {os.path.dirname(path) or os.curdir for path in paths} if len(paths) >= _SYNCFS_FILES_MIN else set()
+    devices = {os.stat(directory).st_dev: directory for directory in directories}
+    if not devices or not all(_syncfs(directory) for directory in devices.values()):
+        from concurrent.futures import ThreadPoolExecutor  # imported late: most commands never fsync
 
-        with ThreadPoolExecutor(_AT_ONCE) as threads:
+        with ThreadPoolExecutor(_CONCURRENCY) as threads:
             list(threads.map(sync_path, paths))
 
 
 def begin_to_sync(file: int, start: int = 0, length: int = 0) -> None:
-    """Let the system write this part of a file to disk (0: up to the end), so that syncing it waits less."""
-    drop_cached(file, start, length)  # Linux writes dirty pages here and keeps them in memory
+    """Start writing a byte range of a file to disk in the background, so that a later fsync is faster.
+
+    A `length` of 0 means up to the end of the file.
+    """
+    drop_cached(file, start, length)  # on Linux, this writes dirty pages back without evicting them
 
 
-def _sync_file_system(folder: str) -> bool:
-    """`syncfs` of Linux. False: not available, it would not report a failure, or writing failed."""
-    if sys.platform != "linux" or _kernel() < _SYNCFS_REPORTS:
+def _syncfs(directory: str) -> bool:
+    """Flush the file system that contains `directory` with Linux's `syncfs`, and return whether that succeeded.
+
+    Returns False also if `syncfs` is unavailable, or if the kernel is too old to report write errors from it.
+    """
+    if sys.platform != "linux" or _kernel_version() < _SYNCFS_KERNEL_MIN:
         return False
-    import ctypes  # most commands sync nothing
+    import ctypes  # imported late: most commands never fsync
 
     call = getattr(ctypes.CDLL(None), "syncfs", None)
     if call is None:
         return False
-    descriptor = os.open(folder, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return bool(call(descriptor) == 0)
     finally:
         os.close(descriptor)
 
 
-def _kernel() -> tuple[int, ...]:
-    """The system's version, as (6, 12)."""
+def _kernel_version() -> tuple[int, ...]:
+    """Return the kernel's major and minor version, such as (6, 12)."""
     return tuple(int(part) for part in re.findall(r"\d+", os.uname().release)[:2])
 
 
-def sync_below(folder: Path | str) -> None:
-    """Make all files and names below `folder` durable, whoever wrote them."""
+def sync_below(directory: Path | str) -> None:
+    """Make all files and directory entries under `directory` durable, including those written by other processes."""
     if sys.platform != "darwin":
         os.sync()
         return
-    for path, _, names in os.walk(folder):  # on macOS, sync returns too early
+    for path, _, names in os.walk(directory):  # on macOS, sync(2) returns before the data is written
         for each in (*(f"{path}/{name}" for name in names), path):
             file = os.open(each, os.O_RDONLY | os.O_CLOEXEC)
             try:
                 os.fsync(file)
             finally:
                 os.close(file)
-    sync_path(folder)  # flushes the drive's cache once for all
+    sync_path(directory)  # one flush of the drive's cache covers all files

@@ -1,4 +1,4 @@
-"""Which file systems are mounted in and above a folder, and what they keep."""
+"""Read the mount table: which file systems are mounted in and above a directory, and what they support."""
 
 from __future__ import annotations
 
@@ -12,114 +12,121 @@ from typing import NamedTuple
 from blake3 import blake3
 
 TABLE = Path("/proc/self/mountinfo")
-UUIDS = Path("/dev/disk/by-uuid")  # links to the disks, each named like the file system on it
+UUIDS = Path("/dev/disk/by-uuid")  # symlinks to block devices, named by file system UUID
 _OCTAL = re.compile(rb"\\([0-7]{3})")
-_POOLED = frozenset(("btrfs", "zfs"))  # one pool of space for several file systems
-_TRIGGER = "autofs"  # mounts the real file system when somebody looks into the folder
-# They do not store the ctime. After a file was out of memory, it is the modification time, which programs can set.
+_POOLED = frozenset(("btrfs", "zfs"))  # several file systems share one pool of space
+_AUTOMOUNT = "autofs"  # a placeholder that mounts the real file system on first access
+# These do not store the ctime. Once a file has left the cache, its ctime equals its mtime, which programs can set.
 _WITHOUT_CTIME = frozenset(("vfat", "msdos", "exfat", "lifs", "macfuse", "osxfuse"))
-# A program that serves files (FUSE) says the ctime itself: that of the files below or one of its own, as these do, or
-# the modification time, as those for SFTP and WebDAV do.
+# A FUSE server chooses which ctime to report. These report a real one, from the underlying files or their own records.
+# Others, such as those for SFTP and WebDAV, report the mtime.
 _FUSE_WITH_CTIME = frozenset(
     ("bindfs", "ceph-fuse", "cryfs", "encfs", "glusterfs", "gocryptfs", "juicefs", "mergerfs", "s3fs", "vmhgfs-fuse")
 )
-_NTFS = re.compile("[0-9A-F]{16}")  # its UUID; that of exFAT is like 64A5-F009
-# `fstype_is_network` in systemd's mountpoint-util.c, 9p, those of macOS, and programs for FUSE
+_NTFS = re.compile("[0-9A-F]{16}")  # the form of an NTFS UUID; an exFAT UUID looks like 64A5-F009
+# The list of `fstype_is_network` in systemd's mountpoint-util.c, plus 9p, the macOS types and FUSE servers
 _NETWORK = re.compile(
     r"(fuse\.)?(afs|ceph|cifs|smb3|smbfs|sshfs|ncpfs|ncp|nfs4?|gfs2?|glusterfs|pvfs2|ocfs2|lustre|davfs|9p|afpfs|webdav"
     r"|ceph-fuse|gvfsd-fuse|juicefs|rclone|s3fs)"
 )
-_OF_HOST = frozenset(("virtiofs", "vboxsf", "prl_fs"))  # of the machine that runs this virtual one
+_HOST_SHARES = frozenset(("virtiofs", "vboxsf", "prl_fs"))  # shared by the host of this virtual machine
 
 
 class Mount(NamedTuple):
     """A mounted file system."""
 
     path: Path
-    kind: str  # as "ext4"; empty if unknown
-    source: str = ""  # as "/dev/sdb1" or "server:/photos"; empty if unknown
+    kind: str  # such as "ext4"; empty if unknown
+    source: str = ""  # such as "/dev/sdb1" or "server:/photos"; empty if unknown
     options: frozenset[str] = frozenset()
     device: int = 0  # the `st_dev` of its files; 0 if unknown
 
 
 def mount_of(directory: Path) -> Mount | None:
-    """Return the file system that contains `directory`, or None if the mount table cannot be read. Blocks."""
+    """Return the mount that contains `directory`, or None if the mount table cannot be read. Does blocking I/O."""
     real = Path(os.path.realpath(directory))
     found = {mount.path: mount for mount in _linux_table() or _portable_table()}  # the last one on a path is visible
     return next((found[path] for path in (real, *real.parents) if path in found), None)
 
 
-def mounts_of(folder: Path) -> list[Mount]:
-    """The file system with `folder`, and those mounted below it. Blocks.
+def mounts_of(directory: Path) -> list[Mount]:
+    """Return the mount that contains `directory`, followed by the mounts below it. Does blocking I/O.
 
-    Systems without a table of mounts only tell the first.
+    On systems without a Linux mount table, the mounts below it are not found.
     """
-    folder = Path(os.path.realpath(folder))
-    above = [folder, *folder.parents]
+    directory = Path(os.path.realpath(directory))
+    above = [directory, *directory.parents]
     table = _linux_table() or [Mount(path, "") for path in above if path.is_mount()]
     found = {mount.path: mount for mount in table}  # of several file systems on one directory, the last is visible
-    known = {path: mount for path, mount in found.items() if mount.kind != _TRIGGER}
+    known = {path: mount for path, mount in found.items() if mount.kind != _AUTOMOUNT}
     here = [path for path in above if path in known][:1]
-    inside = [path for path in known if path.is_relative_to(folder)]
+    inside = [path for path in known if path.is_relative_to(directory)]
     return [known[path] for path in sorted({*here, *inside})]
 
 
 def is_network(kind: str) -> bool:
-    """Whether the files are on another machine."""
+    """Return whether `kind` is a network file system type."""
     return _NETWORK.fullmatch(kind) is not None
 
 
 def changes_unseen(kind: str) -> bool:
-    """Whether files change without an event of inotify(7): on another machine, or by the program that serves them."""
-    return is_network(kind) or kind in _OF_HOST or kind == "fuse" or kind.startswith("fuse.")
+    """Return whether files on this file system type can change without an inotify(7) event.
+
+    This happens when another machine, a virtual machine's host or a FUSE server makes the change.
+    """
+    return is_network(kind) or kind in _HOST_SHARES or kind == "fuse" or kind.startswith("fuse.")
 
 
 @cache
 def boot_id() -> str:
-    """What tells this run of the operating system from all others, also in its containers; empty if nothing does."""
+    """Return the kernel's unique id for the current boot, which containers share with their host, or "" if unknown."""
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:
         return ""
 
 
-def disk_of(folder: Path) -> str:
-    """A text that is the same for all folders with the same free space, also on several machines. Blocks. OSError.
+def disk_of(directory: Path) -> str:
+    """Return an id that is equal for all directories that share their free space, even across machines.
 
-    The UUID of a file system does not tell machines apart that were set up from one image.
+    The file system's UUID would not do, since machines cloned from one image have the same UUID. Does blocking I/O.
+    Raises OSError if the directory cannot be examined.
     """
-    _, kind, source, *_ = next(iter(mounts_of(folder)), Mount(folder, ""))
+    _, kind, source, *_ = next(iter(mounts_of(directory)), Mount(directory, ""))
     machine = boot_id() or os.uname().nodename
-    if ":" in source or source.startswith("//"):  # a network share; two homes may have one of this name
-        disk = f"{source} {os.statvfs(folder).f_blocks}"
-    elif kind in _POOLED:  # as "tank" of "tank/home", or "/dev/sdb1"
+    if ":" in source or source.startswith("//"):  # a network share; the size tells apart equal names at two sites
+        disk = f"{source} {os.statvfs(directory).f_blocks}"
+    elif kind in _POOLED:  # the pool, such as "tank" for "tank/home", or "/dev/sdb1"
         disk = f"{machine} {source.partition('/')[0] or os.path.realpath(source)}"
     else:
-        disk = f"{machine} {folder.stat().st_dev}"
+        disk = f"{machine} {directory.stat().st_dev}"
     return blake3(os.fsencode(disk)).hexdigest(8)
 
 
 def devices_without_ctime(path: Path) -> frozenset[int]:
-    """The device numbers of file systems where a file may have been changed although its ctime is the same. Blocks.
+    """Return the device numbers of file systems on which a file can change while its ctime stays the same.
 
-    Certain are only those of the file or folder `path`, and of what is mounted in it.
+    The result is only guaranteed to cover the file system of `path` and those mounted below it. Does blocking I/O.
     """
     table = _linux_table()
     if table is None:
-        return _devices_elsewhere(Path(os.path.realpath(path)))
+        return _portable_devices_without_ctime(Path(os.path.realpath(path)))
     return frozenset(mount.device for mount in table if not _keeps_ctime(mount.kind, mount.source))
 
 
 def _keeps_ctime(kind: str, source: str) -> bool:
-    """`source`: as "/dev/sdb1"."""
+    """Return whether a file system of type `kind` on the device `source` (such as "/dev/sdb1") has a reliable ctime."""
     if kind == "fuseblk":  # ntfs-3g, which stores it, or exfat-fuse, which does not (its issue 200)
         return _NTFS.fullmatch(_uuids().get(os.path.realpath(source), "")) is not None
     program = kind.removeprefix("fuse.")
     return kind not in _WITHOUT_CTIME and (program == kind or program in _FUSE_WITH_CTIME)
 
 
-def _devices_elsewhere(path: Path) -> frozenset[int]:
-    """Asks no other disks: one of a server that is off may not answer for minutes."""
+def _portable_devices_without_ctime(path: Path) -> frozenset[int]:
+    """Implement `devices_without_ctime` for systems other than Linux.
+
+    Only mounts above or below `path` are examined, since a mount of an offline server can hang for minutes.
+    """
     found = set()
     for mount in _portable_table():
         if mount.kind in _WITHOUT_CTIME and (path.is_relative_to(mount.path) or mount.path.is_relative_to(path)):
@@ -128,18 +135,19 @@ def _devices_elsewhere(path: Path) -> frozenset[int]:
     return frozenset(found)
 
 
-def disks_of(folder: Path) -> dict[str, str]:
-    """Where the file systems of `mounts_of` are mounted → their UUIDs; empty if unknown, as on a network. Blocks.
+def disks_of(directory: Path) -> dict[str, str]:
+    """Map the mount point of each file system that contains or lies below `directory` to its UUID.
 
-    Two memory cards often have the same mount point, and never the same UUID.
+    The UUID is empty if unknown, as for network shares. It tells apart two memory cards, which often get the same mount
+    point. Does blocking I/O.
     """
     uuids = _uuids()
-    return {str(mount.path): uuids.get(os.path.realpath(mount.source), "") for mount in mounts_of(folder)}
+    return {str(mount.path): uuids.get(os.path.realpath(mount.source), "") for mount in mounts_of(directory)}
 
 
 def _uuids() -> dict[str, str]:
-    """Disks → the UUIDs of the file systems on them."""
-    with suppress(OSError):  # no system without udev has this folder
+    """Map the path of each block device to the UUID of its file system."""
+    with suppress(OSError):  # the directory exists only on systems with udev
         return {os.path.realpath(link): link.name for link in UUIDS.iterdir()}
     return {}
 

@@ -1,10 +1,10 @@
-"""Opening a node's files, and reading the small ones. Any of them may be damaged.
+"""Open and read a node's files safely, even if their inodes are damaged.
 
-One flipped bit in an inode makes a socket or a link of a file, or lets it end with a hole of a terabyte; two make a
-pipe, on which a program waits for ever. So files are opened without waiting, and read up to a limit. Whether what was
-read is right, its checksum tells.
+One flipped bit in an inode can turn a file into a socket or a symlink, or append a terabyte-sized hole to it. Two can
+turn it into a pipe, on which a program would block forever. Files are therefore opened in non-blocking mode and read
+only up to a limit. The caller verifies the content with its checksum.
 
-All functions block and raise OSError, with the path in `filename`.
+All functions do blocking I/O and raise OSError with the path in `filename`.
 """
 
 from __future__ import annotations
@@ -17,33 +17,33 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from _typeshed import StrPath
 
-SMALL_BYTES_MAX = 2**20  # of a marker, settings, a secret
-_GUESSED_BYTES_MAX = 2**28  # of a file whose size is wrong, where holes are not known
+SMALL_BYTES_MAX = 2**20  # read limit for small files: the marker, settings, secrets
+_GUESSED_BYTES_MAX = 2**28  # assumed size limit where the file system cannot report holes
 _HOLE_BYTES_MAX = 2**30
-_PAGE_BYTES_MAX = 2**16  # of a database, which keeps its last page
-_AT_ONCE = os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
+_PAGE_BYTES_MAX = 2**16  # SQLite's largest page size: truncating must not cut a database's last page
+_OPEN_FLAGS = os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC
 _OWNERS_ACCESS = 0o600
 _KINDS = {
-    stat.S_IFDIR: "a folder",
+    stat.S_IFDIR: "a directory",
     stat.S_IFIFO: "a pipe",
     stat.S_IFSOCK: "a socket",
-    stat.S_IFLNK: "a link that leads nowhere",
+    stat.S_IFLNK: "a broken symlink",
     stat.S_IFCHR: "a device",
     stat.S_IFBLK: "a device",
 }
 
 
 def open_file(path: StrPath, flags: int = os.O_RDONLY) -> int:
-    """Open a file, or a link to one, without waiting for anybody.
+    """Open a regular file, or a symlink to one, without blocking, and return its descriptor.
 
-    If this user owns the file and may not read or write it, its mode is damaged and set right. EBADMSG: something else
-    has the file's name.
+    If the current user owns the file but may not read or write it, the mode counts as damaged and is repaired. Raises
+    OSError with EBADMSG if `path` is not a regular file.
     """
     try:
         file = _open(path, flags)
     except FileNotFoundError:
         if os.path.islink(path):
-            raise _no_file(path, stat.S_IFLNK) from None
+            raise _wrong_type_error(path, stat.S_IFLNK) from None
         raise
     except OSError as error:
         if not (isinstance(error, PermissionError) and give_access(path)):
@@ -52,16 +52,16 @@ def open_file(path: StrPath, flags: int = os.O_RDONLY) -> int:
         file = _open(path, flags)
     if not stat.S_ISREG(mode := os.fstat(file).st_mode):
         os.close(file)
-        raise _no_file(path, mode)
+        raise _wrong_type_error(path, mode)
     return file
 
 
 def _open(path: StrPath, flags: int) -> int:
-    return os.open(path, flags | _AT_ONCE, _OWNERS_ACCESS)
+    return os.open(path, flags | _OPEN_FLAGS, _OWNERS_ACCESS)
 
 
 def read_small(path: StrPath, size_max: int = SMALL_BYTES_MAX) -> bytes:
-    """The content of a file, or its first `size_max` bytes."""
+    """Return the content of a file, cut off after `size_max` bytes."""
     file = open_file(path)
     try:
         rest = min(size_max, os.fstat(file).st_size)
@@ -77,7 +77,7 @@ def read_small(path: StrPath, size_max: int = SMALL_BYTES_MAX) -> bytes:
 
 
 def read_data(path: StrPath) -> bytes:
-    """The content of a file of any size, without the hole at its end."""
+    """Return the content of a file of any size, leaving out a trailing hole."""
     file = open_file(path)
     try:
         return read_small(path, data_end(file, 0))
@@ -86,7 +86,10 @@ def read_data(path: StrPath) -> bytes:
 
 
 def data_end(file: int, start: int) -> int:
-    """Where the data of a file ends that has some up to `start`. With a wrong size, a hole follows, of any length."""
+    """Return the offset at which a file's data ends, searching from offset `start`.
+
+    This ignores a trailing hole, which can have any length if the size in the inode is damaged.
+    """
     size = os.fstat(file).st_size
     while start < size:
         try:
@@ -94,14 +97,17 @@ def data_end(file: int, start: int) -> int:
         except OSError as error:
             if error.errno == errno.ENXIO:  # only a hole is left
                 return start
-            break  # this file system does not know holes
+            break  # this file system cannot report holes
     return min(size, max(start, _GUESSED_BYTES_MAX))
 
 
 def cut_off_hole(path: StrPath) -> None:
-    """Correct the size of a file that is almost only a hole of more than a gigabyte. Backups would fill their disk."""
-    facts = os.stat(path)
-    if facts.st_size <= _HOLE_BYTES_MAX or facts.st_blocks * 512 > facts.st_size // 2:
+    """Truncate the trailing hole of a file that is over 1 GiB and mostly holes, which indicates a damaged size.
+
+    Otherwise a backup of the file could fill the backup's disk.
+    """
+    info = os.stat(path)
+    if info.st_size <= _HOLE_BYTES_MAX or info.st_blocks * 512 > info.st_size // 2:
         return
     file = open_file(path, os.O_RDWR)
     try:
@@ -111,40 +117,43 @@ def cut_off_hole(path: StrPath) -> None:
 
 
 def size_of_file(path: StrPath) -> int:
-    """The size of a file, or of the one to which a link leads. EBADMSG: something else has this name."""
+    """Return the size of a regular file, following symlinks. Raises OSError with EBADMSG for any other file type."""
     try:
-        facts = os.stat(path)
+        info = os.stat(path)
     except OSError:
         check_kind(path)
         raise
-    if not stat.S_ISREG(facts.st_mode):
-        raise _no_file(path, facts.st_mode)
-    return facts.st_size
+    if not stat.S_ISREG(info.st_mode):
+        raise _wrong_type_error(path, info.st_mode)
+    return info.st_size
 
 
 def check_kind(path: StrPath) -> None:
-    """EBADMSG if something that is no file has this name. Nothing may have it."""
+    """Raise OSError with EBADMSG if `path` exists but is not a regular file. A missing path is accepted."""
     try:
         mode = os.stat(path).st_mode
     except OSError:
         mode = stat.S_IFLNK if os.path.islink(path) else stat.S_IFREG
     if not stat.S_ISREG(mode):
-        raise _no_file(path, mode)
+        raise _wrong_type_error(path, mode)
 
 
 def give_access(path: StrPath) -> bool:
-    """Let the owner of a file or folder use it again, if that is the user of this process. False: nothing changed."""
+    """Restore the owner's permission to read and write a file or directory, if the current user owns it.
+
+    Returns whether the mode was changed.
+    """
     try:
-        facts = os.stat(path)
-        wanted = _OWNERS_ACCESS | (0o100 if stat.S_ISDIR(facts.st_mode) else 0)
-        if facts.st_uid != os.geteuid() or facts.st_mode & wanted == wanted:
+        info = os.stat(path)
+        required = _OWNERS_ACCESS | (0o100 if stat.S_ISDIR(info.st_mode) else 0)
+        if info.st_uid != os.geteuid() or info.st_mode & required == required:
             return False
-        os.chmod(path, stat.S_IMODE(facts.st_mode) | wanted)
+        os.chmod(path, stat.S_IMODE(info.st_mode) | required)
     except OSError:
         return False
     return True
 
 
-def _no_file(path: StrPath, mode: int) -> OSError:
-    kind = _KINDS.get(stat.S_IFMT(mode), "something unknown")
-    return OSError(errno.EBADMSG, f"it is no file, but {kind}", os.fspath(path))
+def _wrong_type_error(path: StrPath, mode: int) -> OSError:
+    kind = _KINDS.get(stat.S_IFMT(mode), "of an unknown type")
+    return OSError(errno.EBADMSG, f"it is {kind}, not a regular file", os.fspath(path))

@@ -1,7 +1,7 @@
-"""Clusters of several nodes on this machine.
+"""Run a cluster of several nodes on this machine.
 
-`LocalCluster` starts, watches and stops real `python -m dfs_core node` processes. Modules that run processes are
-imported on first use, because most verbs of the command line only look up a folder.
+`LocalCluster` starts, monitors and stops real `python -m dfs_core node` processes. The modules that manage processes
+are imported on first use, because most commands only need to look up a directory.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ __all__ = [
     "own_node",
 ]
 
-_LATER = {
+_LAZY_IMPORTS = {
     "NODES_DEFAULT": "dfs_core.local.cluster",
     "LocalCluster": "dfs_core.local.cluster",
     "LocalNode": "dfs_core.local.nodes",
@@ -41,8 +41,8 @@ _LATER = {
 
 
 def __getattr__(name: str) -> Any:
-    if name not in _LATER:
+    if name not in _LAZY_IMPORTS:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     import importlib
 
-    return getattr(importlib.import_module(_LATER[name]), name)
+    return getattr(importlib.import_module(_LAZY_IMPORTS[name]), name)

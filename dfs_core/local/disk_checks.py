@@ -1,4 +1,4 @@
-"""What this machine offers a node: its file system, how fast it syncs, and how much room is left."""
+"""Check whether a disk suits a node: its file system type, its mount options and its fsync latency."""
 
 from __future__ import annotations
 
@@ -13,34 +13,40 @@ from dfs_core.disk.mounts import Mount, is_network
 SYNCS = 5
 SYNC_BYTES = 4096
 
-# Types of file systems on which a node may lose data, and why.
-_NETWORK = ("it is on another machine: locks and syncing may not hold there", "use a disk of this machine")
+# File system types on which a node's data is at risk, each as (problem, advice).
+_NETWORK = ("it is on another machine: locks and fsync may be unreliable there", "use a disk of this machine")
 _MEMORY = ("it is in memory: everything is gone after a restart", "use a disk")
-_NO_RIGHTS = ("it knows no permissions: everybody on this machine can read the keys", "use ext4, xfs, btrfs or APFS")
-_LAYER = ("it is a container's own layer, which is deleted with the container", "mount a volume for the folder")
+_NO_PERMISSIONS = (
+    "it has no permissions: every user of this machine can read the keys",
+    "use ext4, xfs, btrfs or APFS",
+)
+_LAYER = ("it is a container's own layer, which is deleted with the container", "mount a volume for the directory")
 UNSUITABLE = {
     **dict.fromkeys(("tmpfs", "ramfs"), _MEMORY),
-    **dict.fromkeys(("vfat", "msdos", "exfat", "ntfs", "ntfs3", "fuseblk"), _NO_RIGHTS),
+    **dict.fromkeys(("vfat", "msdos", "exfat", "ntfs", "ntfs3", "fuseblk"), _NO_PERMISSIONS),
     "overlay": _LAYER,
 }
 
-_UNSYNCED = {"nobarrier", "barrier=0"}  # mount options with which a sync does not reach the disk
+_NO_FLUSH_OPTIONS = {"nobarrier", "barrier=0"}  # mount options with which fsync does not flush the drive's cache
 
 
 def trouble_of(mount: Mount) -> tuple[str, str]:
-    """What is wrong with the file system for a node, and what to do; empty if nothing is."""
+    """Return why this file system is unsuitable for a node and what to do, or two empty strings if it is fine."""
     if is_network(mount.kind):
         return _NETWORK
     if mount.kind in UNSUITABLE:
         return UNSUITABLE[mount.kind]
-    if _UNSYNCED & mount.options:
-        return "it is mounted so that a power cut loses synced files", "mount it without 'nobarrier' or 'barrier=0'"
+    if _NO_FLUSH_OPTIONS & mount.options:
+        return "with its mount options, a power cut loses flushed data", "mount it without 'nobarrier' or 'barrier=0'"
     return "", ""
 
 
-def sync_seconds(folder: Path) -> float:
-    """How long it takes to sync a small file in `folder`: the median of a few. OSError."""
-    path = folder / f"doctor-{secrets.token_hex(4)}"
+def sync_seconds(directory: Path) -> float:
+    """Measure how many seconds a small write takes to fsync in `directory`, as the median of a few attempts.
+
+    Raises OSError if the test file cannot be written.
+    """
+    path = directory / f"doctor-{secrets.token_hex(4)}"
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     try:
         times = []

@@ -1,4 +1,7 @@
-"""The user's service that keeps synchronised folders the same. It is no node, and runs on machines without one, too."""
+"""Install, start and stop the per-user service that runs the folder sync daemon (`dfs-core folder run`).
+
+The daemon is a client, not a node, so it also runs on machines that have no node.
+"""
 
 from __future__ import annotations
 
@@ -17,62 +20,64 @@ from dfs_core.local.service import FoldersPlan, Service, program, service
 from dfs_core.paths import home
 
 _WAIT_S = 20.0
-_LOOK_S = 0.05
+_POLL_S = 0.05
 
 
 def folder_service() -> Service:
-    """The service. ConfigError: this machine has neither systemd nor launchd."""
-    chosen = os.environ.get("DFS_HOME")  # several lists of folders may be kept the same
+    """Return the service of the folder sync daemon. Raises ConfigError if there is neither systemd nor launchd."""
+    chosen = os.environ.get("DFS_HOME")  # each DFS_HOME has its own list of folders, and so its own service
     name = f"dfs-folders{f'-{blake3(os.fsencode(home())).hexdigest(4)}' if chosen else ''}"
     return service(name, system=False, of_node=False)
 
 
 def keep_running() -> str:
-    """Let the folders be kept the same from now on and after each start. Returns what the user must do for the latter;
-    empty: nothing. NodeFailed: the process has not started.
+    """Make sure that the folder sync daemon runs now, and if possible after every reboot.
+
+    Returns what the user still has to do so that it starts at boot, or "" if nothing. Raises NodeFailed if the daemon
+    does not start.
     """
-    alone = runner_pid()
+    running_pid = runner_pid()
     try:
         found = folder_service()
-        if alone and found.state().state == "active":
+        if running_pid and found.state().state == "active":
             return ""
         _install(found)
-        if alone:  # the service takes its place
-            _end(alone)
+        if running_pid:  # replace the daemon that is already running with the service
+            _terminate(running_pid)
             _install(found)
     except (ConfigError, NodeFailed) as error:
-        if alone:
+        if running_pid:
             return ""
         start_alone()
-        _await_start("what 'dfs-core folder run' says")
+        _await_start("the output of 'dfs-core folder run'")
         if isinstance(error, ConfigError):
-            return "this machine has no systemd: let 'dfs-core folder run' start with it, or type it after each restart"
-        return f"after a restart of this machine, type 'dfs-core folder resume': the system took no service ({error})"
+            return "this machine has no systemd: start 'dfs-core folder run' at boot, or run it after each restart"
+        return f"no service could be installed ({error}): run 'dfs-core folder resume' after each reboot"
     _await_start(found.logs())
-    return "" if found.start_at_boot() else f"this begins when you log in; to begin at boot: {found.by_hand()}"
+    return "" if found.start_at_boot() else f"syncing starts when you log in; to start at boot: {found.by_hand()}"
 
 
 def renew() -> int:
-    """Start the service anew, as after an upgrade, if it has folders. Returns their number."""
+    """Reinstall and restart the sync service, as after an upgrade, if any folders are synced. Return their number."""
     count = len(listed())
     if count:
         if pid := runner_pid():
-            _end(pid)
+            _terminate(pid)
         _install(folder_service())
         _await_start(folder_service().logs())
     return count
 
 
 def end() -> None:
-    """Keep no folder the same any more, and delete the service. The list stays."""
-    with suppress(ConfigError, NodeFailed):  # without a list, it does nothing
+    """Stop syncing all folders and remove the service. The list of synced folders is kept."""
+    with suppress(ConfigError, NodeFailed):  # a leftover service does nothing without a list
         folder_service().remove()
     if pid := runner_pid():
-        _end(pid)
+        _terminate(pid)
 
 
 def _install(found: Service) -> None:
-    """NodeFailed: the system does not take it, as after su."""
+    """Install and start the service. Raises NodeFailed if the service manager rejects it, as happens after `su`."""
     is_new = not found.path.exists()
     try:
         found.install(FoldersPlan(home()))
@@ -83,7 +88,7 @@ def _install(found: Service) -> None:
 
 
 def _await_start(log: str) -> None:
-    _wait(lambda: runner_pid() != 0, f"the process that keeps the folders the same has not started; see {log}")
+    _wait(lambda: runner_pid() != 0, f"the process that syncs the folders has not started; see {log}")
 
 
 def _wait(reached: Callable[[], bool], failed: str) -> None:
@@ -91,20 +96,20 @@ def _wait(reached: Callable[[], bool], failed: str) -> None:
     while not reached():
         if time.monotonic() >= give_up_at:
             raise NodeFailed(str(place()), failed)
-        time.sleep(_LOOK_S)
+        time.sleep(_POLL_S)
 
 
-def _end(pid: int) -> None:
+def _terminate(pid: int) -> None:
     with suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-    _wait(lambda: runner_pid() != pid, f"process {pid}, which keeps the folders the same, does not end")
+    _wait(lambda: runner_pid() != pid, f"process {pid}, which syncs the folders, does not exit")
 
 
 def start_alone() -> None:
-    """Start the process without a service.
+    """Start the folder sync daemon as a detached process, without a service manager.
 
-    In the folder where the command was typed, it would keep a disk from being unmounted, and Python might import files
-    of the user that are named like modules.
+    It runs in "/". In the user's working directory it would prevent that disk from being unmounted, and Python might
+    import files of the user that are named like modules.
     """
     chosen = {"DFS_HOME": str(home())} if os.environ.get("DFS_HOME") else {}  # it may be relative
     subprocess.Popen(

@@ -1,8 +1,8 @@
-"""The processes of a local cluster: starting, waiting, stopping, and their state.
+"""Start, stop and inspect the node processes of a local cluster.
 
-The state of a node is read from the system on each request: a node that was started and has no process has crashed.
-Ended child processes are reaped on each request, so that no zombies remain. Methods that change something must be
-called with the cluster's lock, and record what they did.
+A node's state is read from the operating system on every query: a node that was started and has no process has crashed.
+Each query also reaps child processes that have exited, so that no zombies remain. Methods that change something must be
+called with the cluster's lock held, and record the change in cluster.json.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from dfs_core.util.format import shell_word
 
 Result = TypeVar("Result")
 
-_PORT_TRIES = 5  # with another free port each time
+_PORT_TRIES = 5  # attempts to start a node, each on another free port
 
-OnProgress = Callable[[str, str], None]  # called with a node's name and a step, for people
+OnProgress = Callable[[str, str], None]  # called with a node's name and a human-readable step
 
 
 class LocalNode(msgspec.Struct, frozen=True):
-    """The current state of a node in a local cluster. `pid` is None unless its process runs.
+    """The current state of a node in a local cluster. `pid` is None unless its process is running.
 
-    `node_id` and `control` are empty before its first start.
+    `node_id` and `control` (the path of its control socket) are empty before its first start.
     """
 
     name: str
@@ -49,7 +49,7 @@ class LocalNode(msgspec.Struct, frozen=True):
 
 
 class NodeProcesses:
-    """The node processes of the cluster below `root`."""
+    """Manages the node processes of the local cluster in `root`."""
 
     def __init__(self, root: Path, environment: Mapping[str, str]) -> None:
         self._root = root
@@ -57,7 +57,7 @@ class NodeProcesses:
         self._children: dict[int, subprocess.Popen[bytes]] = {}
 
     def look(self, record: NodeRecord) -> LocalNode:
-        """The current state of the node."""
+        """Return the node's current state, from its record and its process."""
         self._reap()
         alive = process.is_running(record.pid, record.mark)
         ready = record.ready or (alive and process.read_ready(self.folder(record)) is not None)
@@ -73,21 +73,24 @@ class NodeProcesses:
         )
 
     def folder(self, record: NodeRecord) -> Path:
-        """The folder with the node's data, log and ready line."""
+        """Return the directory that holds the node's data directory, log and ready.json."""
         return Path(record.folder) if record.folder else self._root / record.name
 
     def plan(self, record: NodeRecord, bootstrap: Sequence[str] = ()) -> process.NodePlan:
-        """How to start the node."""
+        """Return the parameters with which the node's process is started."""
         return process.NodePlan(record.name, self.folder(record), f"{HOST}:{record.port}", bootstrap)
 
     async def set_up(
         self, plan: process.NodePlan, arguments: Sequence[str], *, given: Callable[[], Awaitable[str]] | None = None
     ) -> bytes:
-        """Run init or join and return its output. NodeFailed: a second run continues with what is in the folder."""
+        """Run `dfs-core init` or `dfs-core join` and return its output.
+
+        Raises NodeFailed if the command fails; running it again resumes from the files already created.
+        """
         return await process.run(plan, arguments, self._environment, given=given)
 
     async def start(self, record: NodeRecord, tell: OnProgress) -> None:
-        """Start the node unless it runs. Returns when it is ready. It dials the nodes that were created before it."""
+        """Start the node unless it is running, and wait until it is ready. It dials the nodes created before it."""
         for tries_left in reversed(range(_PORT_TRIES)):
             if not process.is_running(record.pid, record.mark):
                 self._reap()
@@ -105,16 +108,16 @@ class NodeProcesses:
                 tell(record.name, "ready")
                 return
 
-    async def _spawn(self, record: NodeRecord, tell: OnProgress) -> NodeRecord:
+    async def _spawn(self, record: NodeRecord, report: OnProgress) -> NodeRecord:
         known = state.load(self._root).nodes
         port = choose_port(record.port, {node.port for node in known if node.name != record.name})
         if port != record.port:
-            tell(record.name, f"port {record.port} is in use, using {port}")
+            report(record.name, f"port {record.port} is in use, using {port}")
         record = msgspec.structs.replace(record, port=port, ready=False, stopping=False)
-        # Saved before waiting: if two nodes start at once on new ports, the later one must read the other's port, or
+        # Save before waiting: if two nodes start concurrently on new ports, the later one must see the other's port, or
         # they never find each other.
         self.save(record)
-        tell(record.name, "starting")
+        report(record.name, "starting")
         plan = self.plan(record, [f"{HOST}:{node.port}" for node in _to_dial(known, record.name)])
 
         def begin() -> NodeRecord:
@@ -125,10 +128,10 @@ class NodeProcesses:
             return begun
 
         try:
-            return await _whole(begin)  # a running node must be recorded, or no process could stop it
+            return await _run_to_completion(begin)  # a running node must be recorded, or it could never be stopped
         except OSError as error:
-            said = f"{plan.folder} cannot be used: {error.strerror or error}. Check whether its disk is connected"
-            raise NodeFailed(record.name, said) from error
+            reason = f"{plan.folder} cannot be used: {error.strerror or error}. Check whether its disk is connected"
+            raise NodeFailed(record.name, reason) from error
 
     async def _wait_ready_line(self, record: NodeRecord) -> None:
         folder = self.folder(record)
@@ -137,8 +140,8 @@ class NodeProcesses:
             line = process.read_ready(folder)
             if line is None and not process.is_running(record.pid, record.mark):
                 self._reap()
-                said = process.log_tail(folder, 1) or ["its log is empty"]
-                raise NodeFailed(record.name, f"ended during its start: {said[0].removeprefix('dfs-core: ')}")
+                last_lines = process.log_tail(folder, 1) or ["its log is empty"]
+                raise NodeFailed(record.name, f"exited during startup: {last_lines[0].removeprefix('dfs-core: ')}")
             return line
 
         try:
@@ -150,34 +153,34 @@ class NodeProcesses:
         self.save(msgspec.structs.replace(record, node_id=ready.node_id, control=ready.control, ready=True))
 
     async def stop(self, record: NodeRecord, tell: OnProgress) -> None:
-        """Stop the node, after NODE_STOP_TIMEOUT_S by force. Returns when its process has ended."""
+        """Stop the node and wait until its process has exited. It is killed if it takes over NODE_STOP_TIMEOUT_S."""
         if process.is_running(record.pid, record.mark):
-            # Saved before the signal, because this process may end before the node does.
+            # Save before sending the signal, because this process may exit before the node does.
             self.save(msgspec.structs.replace(record, stopping=True))
         try:
             signalled = process.send_signal(record.pid, record.mark, signal.SIGTERM)
         except PermissionError as error:
-            raise DfsError(self._whose(record)) from error
+            raise DfsError(self._not_owner_message(record)) from error
         if signalled:
             tell(record.name, "stopping")
             try:
                 async with asyncio.timeout(NODE_STOP_TIMEOUT_S):
                     await self._wait_gone(record)
             except TimeoutError:
-                tell(record.name, "does not stop; killing it")
+                tell(record.name, "did not stop; killing it")
                 await self.kill(record)
         self._reap()
         self.save(msgspec.structs.replace(record, pid=0, mark="", ready=False, stopping=False))
 
-    def _whose(self, record: NodeRecord) -> str:
-        """Who has started a node that this user cannot stop, and what to do."""
-        proc = Path(f"/proc/{record.pid}")  # there is none on macOS
+    def _not_owner_message(self, record: NodeRecord) -> str:
+        """Build the error message for a node that this user cannot stop: who started it, and what to do."""
+        proc = Path(f"/proc/{record.pid}")  # does not exist on macOS
         user, root = owner_of(proc) if proc.exists() else "root", shell_word(str(self._root))
-        fact = f"{record.name} was started by {user}, and only {user} can stop it"
-        return advised(fact, STOP_AS(user=user, root=root, me=user_name(os.getuid())))
+        problem = f"{record.name} was started by {user}, and only {user} can stop it"
+        return advised(problem, STOP_AS(user=user, root=root, me=user_name(os.getuid())))
 
     async def kill(self, record: NodeRecord) -> None:
-        """Kill the node. Returns when its process has ended. It counts as crashed, because no stop is recorded."""
+        """Kill the node and wait until its process has exited. It counts as crashed, because no stop is recorded."""
         process.send_signal(record.pid, record.mark, signal.SIGKILL)
         await self._wait_gone(record)
 
@@ -186,18 +189,18 @@ class NodeProcesses:
         self._reap()
 
     def _reap(self) -> None:
-        """Reap every child process that has ended. Several threads may do so at once."""
+        """Reap every child process that has exited. This is thread-safe."""
         for pid, child in list(self._children.items()):
             if child.poll() is not None:
                 self._children.pop(pid, None)
 
     def save(self, record: NodeRecord) -> None:
-        """Record how the node is now."""
+        """Write the node's record to cluster.json."""
         state.change(self._root, lambda known: known.with_node(record))
 
 
-async def _whole(work: Callable[[], Result]) -> Result:
-    """Run `work` in a thread. If cancelled, wait for its end, because the cluster stays locked until then."""
+async def _run_to_completion(work: Callable[[], Result]) -> Result:
+    """Run `work` in a thread. If cancelled, wait for it to finish, so that the cluster stays locked until then."""
     running = asyncio.get_running_loop().run_in_executor(None, work)
     try:
         return await asyncio.shield(running)
@@ -209,7 +212,7 @@ async def _whole(work: Callable[[], Result]) -> Result:
 
 
 def _to_dial(known: Sequence[NodeRecord], name: str) -> list[NodeRecord]:
-    """The other nodes that may run: those created earlier, and later ones that have been started."""
+    """Return the nodes that node `name` should dial: all created before it, and later ones that have ever started."""
     names = [node.name for node in known]
-    place = names.index(name) if name in names else len(names)
-    return [node for at, node in enumerate(known) if at < place or (at > place and node.node_id)]
+    position = names.index(name) if name in names else len(names)
+    return [node for at, node in enumerate(known) if at < position or (at > position and node.node_id)]

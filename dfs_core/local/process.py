@@ -1,8 +1,9 @@
-"""Processes of nodes: starting them, recognising and signalling them later, and suspending them.
+"""Start node processes, and later identify, signal and suspend them safely.
 
-A process that was started earlier may have ended, and its id may have been reused. The mark of a process is its start
-time, with the id of the boot where the kernel counts from the boot. Signals are sent only if the mark is still the
-recorded one, and through a process descriptor where the platform has them, so they never reach another process.
+A process that was started earlier may have exited, and its pid may have been reused. A process is therefore identified
+by its pid and its *mark*: its start time, plus the boot id where that time counts from boot. A signal is sent only if
+the mark still matches the recorded one, and through a pidfd where the platform has them, so it never reaches another
+process.
 """
 
 from __future__ import annotations
@@ -26,32 +27,35 @@ from dfs_core.errors import NodeFailed
 from dfs_core.limits import NODE_LOG_BYTES_MAX, NODE_START_TIMEOUT_S
 from dfs_core.paths import DATA_NAME
 
-Answer = TypeVar("Answer")
+Result = TypeVar("Result")
 
 
-POLL_S = 0.02  # for files, and processes that are not our children
+POLL_S = 0.02  # polling interval for files, and for processes that are not our children
 
 
 PROC = Path("/proc")
 
 
 def mark_of(pid: int) -> str | None:
-    """The mark of process `pid`; None if it does not exist or has ended, even if its parent has not waited for it."""
+    """Return a string that tells process `pid` apart from others that reuse the pid, based on its start time.
+
+    Returns None if the process does not exist or is a zombie.
+    """
     if not PROC.joinpath("self").exists():
         return _mark_by_ps(pid)
     try:
-        facts = PROC.joinpath(str(pid), "stat").read_text()
+        stat_line = PROC.joinpath(str(pid), "stat").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return None
     # The second field is the command's name in parentheses, which may contain spaces and parentheses.
-    fields = facts[facts.rindex(")") + 2 :].split()
+    fields = stat_line[stat_line.rindex(")") + 2 :].split()
     state, threads, started = fields[0], int(fields[17]), fields[19]
-    # A killed process is shown as a zombie while threads of it still write, with its files open and locked.
+    # A killed process shows as a zombie while some of its threads are still writing, with its files open and locked.
     return None if state in "ZX" and threads <= 1 else f"{boot_id()}:{started}"
 
 
 def _mark_by_ps(pid: int) -> str | None:
-    """For platforms without /proc, such as macOS."""
+    """Return the start time of process `pid` from `ps`, or None if it has exited. For systems without /proc (macOS)."""
     shown = subprocess.run(
         ["ps", "-o", "stat=,lstart=", "-p", str(pid)], capture_output=True, text=True, check=False, env={"LC_ALL": "C"}
     )
@@ -60,18 +64,21 @@ def _mark_by_ps(pid: int) -> str | None:
 
 
 def is_running(pid: int, mark: str) -> bool:
-    """Whether the process with this id and mark still runs."""
+    """Return whether process `pid` is running and still has the recorded `mark` (its pid was not reused)."""
     return pid > 0 and mark_of(pid) == mark
 
 
 def send_signal(pid: int, mark: str, number: signal.Signals) -> bool:
-    """Send a signal to this process only. False: it has ended, or `pid` is 0."""
+    """Send a signal to process `pid`, unless a different `mark` shows that the pid was reused.
+
+    Returns False if the process has exited, or if `pid` is 0.
+    """
     if pid <= 0:
         return False
     try:
-        descriptor = _descriptor_of(pid)
+        descriptor = _open_pidfd(pid)
         try:
-            # after opening the descriptor, so that the checked process is the one that gets the signal
+            # Check after opening the pidfd, so that the process that was checked is the one that gets the signal.
             if not is_running(pid, mark):
                 return False
             if descriptor is None:
@@ -86,8 +93,8 @@ def send_signal(pid: int, mark: str, number: signal.Signals) -> bool:
     return True
 
 
-def _descriptor_of(pid: int) -> int | None:
-    """A process descriptor; None where there are none: macOS, Linux before 5.3, some sandboxes."""
+def _open_pidfd(pid: int) -> int | None:
+    """Open a pidfd for the process. Returns None where pidfds are unavailable: macOS, Linux before 5.3, sandboxes."""
     opened = getattr(os, "pidfd_open", None)
     if opened is None:
         return None
@@ -99,12 +106,12 @@ def _descriptor_of(pid: int) -> int | None:
         return None
 
 
-async def wait_until(condition: Callable[[], Answer | None]) -> Answer:
-    """The first true result of `condition`, which is called every POLL_S. The caller sets the time limit."""
+async def wait_until(condition: Callable[[], Result | None]) -> Result:
+    """Poll `condition` every POLL_S and return its first truthy result. The caller must set a timeout."""
     while True:
-        answer = condition()
-        if answer:
-            return answer
+        result = condition()
+        if result:
+            return result
         await asyncio.sleep(POLL_S)
 
 
@@ -112,17 +119,17 @@ READY_NAME = "ready.json"
 
 LOG_NAME = "node.log"
 
-OWN_NAMES = frozenset((DATA_NAME, READY_NAME, LOG_NAME, f"{LOG_NAME}.1"))  # everything in a node's folder
+OWN_NAMES = frozenset((DATA_NAME, READY_NAME, LOG_NAME, f"{LOG_NAME}.1"))  # all that a node puts in its directory
 
 _SOURCE = Path(dfs_core.__file__).parent.parent
 
 
-# These variables name one node and must not apply to all.
-_OF_ONE_NODE = ("DFS_DATA_DIR", "DFS_LISTEN", "DFS_ADVERTISE", "DFS_BOOTSTRAP", "DFS_NAME", "DFS_CONTROL")
+# These variables configure one specific node, so child processes must not inherit them.
+_PER_NODE_VARIABLES = ("DFS_DATA_DIR", "DFS_LISTEN", "DFS_ADVERTISE", "DFS_BOOTSTRAP", "DFS_NAME", "DFS_CONTROL")
 
 
 class Ready(msgspec.Struct, frozen=True):
-    """The line that a node prints when it is ready."""
+    """The JSON line that a node prints to stdout when it is ready."""
 
     event: str
     node_id: str
@@ -132,7 +139,7 @@ class Ready(msgspec.Struct, frozen=True):
 
 
 class NodePlan(NamedTuple):
-    """How a node is started. `folder` contains its data, its log and its ready line."""
+    """The parameters for starting a node process. `folder` holds its data directory, log and ready.json."""
 
     name: str
     folder: Path
@@ -145,13 +152,13 @@ class NodePlan(NamedTuple):
 
 
 def command(*arguments: str) -> list[str]:
-    """The `dfs-core` command line with this interpreter."""
+    """Return the command line that runs `dfs-core` with these arguments under the current interpreter."""
     return [sys.executable, "-m", "dfs_core", *arguments]
 
 
 def environment(name: str, extra: Mapping[str, str]) -> dict[str, str]:
-    """The environment for a child process called `name` that uses the same source."""
-    kept = {key: value for key, value in os.environ.items() if key not in _OF_ONE_NODE}
+    """Return the environment for a child node called `name`, set up to import the same dfs source as this process."""
+    kept = {key: value for key, value in os.environ.items() if key not in _PER_NODE_VARIABLES}
     path = os.pathsep.join(filter(None, (str(_SOURCE), kept.get("PYTHONPATH"))))
     return {**kept, "PYTHONPATH": path, "PYTHONUNBUFFERED": "1", "DFS_NAME": name, "DFS_MDNS": "off", **extra}
 
@@ -163,10 +170,11 @@ async def run(
     *,
     given: Callable[[], Awaitable[str]] | None = None,
 ) -> bytes:
-    """Run `init` or `join` for a node and return its output. `given` is its standard input, and may wait for it.
+    """Run `dfs-core init` or `dfs-core join` for a node and return its output.
 
-    NodeFailed: with the last line of its standard error, which is also in the node's log. Cancelling this ends the
-    command first.
+    `given` is an async function that supplies the command's stdin. The command's stderr is appended to the node's log.
+    Raises NodeFailed with the last line of stderr if the command fails, or if it times out. Cancelling the call kills
+    the command first.
     """
     await asyncio.to_thread(plan.folder.mkdir, parents=True, exist_ok=True, mode=0o700)
     starting = asyncio.ensure_future(
@@ -180,13 +188,13 @@ async def run(
         )
     )
     try:
-        child = await asyncio.shield(starting)  # if this were cancelled, uvloop would not wait for the child's end
+        child = await asyncio.shield(starting)  # if this were cancelled, uvloop would not reap the child
         text = await given() if given else ""
         async with asyncio.timeout(NODE_START_TIMEOUT_S):
-            output, said = await child.communicate(text.encode())
+            output, stderr = await child.communicate(text.encode())
     except TimeoutError:
         raise NodeFailed(
-            plan.name, (f"'dfs-core {arguments[0]}' did not end within {NODE_START_TIMEOUT_S:.0f} s")
+            plan.name, (f"'dfs-core {arguments[0]}' did not finish within {NODE_START_TIMEOUT_S:.0f} s")
         ) from None
     finally:
         child = await starting
@@ -195,18 +203,18 @@ async def run(
                 child.kill()
             await child.wait()
     with plan.folder.joinpath(LOG_NAME).open("ab") as log:
-        log.write(said)
+        log.write(stderr)
     if child.returncode:
-        lines = said.decode(errors="replace").strip().splitlines() or [f"ended with exit code {child.returncode}"]
+        lines = stderr.decode(errors="replace").strip().splitlines() or [f"exited with code {child.returncode}"]
         raise NodeFailed(plan.name, lines[-1].removeprefix("dfs-core: "))
     return output
 
 
 def spawn(plan: NodePlan, extra: Mapping[str, str]) -> subprocess.Popen[bytes]:
-    """Start a node without waiting. It writes its ready line to READY_NAME and the rest to LOG_NAME. Blocks.
+    """Start a node process without waiting for it. Does blocking I/O.
 
-    Its session is its own, so that neither Ctrl-C nor the end of this process stops it. Any process can read its ready
-    line later.
+    Its stdout goes to the file READY_NAME, from which any process can read its ready line later, and its stderr goes to
+    LOG_NAME. It runs in its own session, so that neither Ctrl-C nor the exit of this process stops it.
     """
     arguments = ["node", "--data-dir", str(plan.data_dir), "--listen", plan.listen]
     for address in plan.bootstrap:
@@ -227,7 +235,7 @@ def spawn(plan: NodePlan, extra: Mapping[str, str]) -> subprocess.Popen[bytes]:
 
 
 def read_ready(folder: Path) -> Ready | None:
-    """The ready line of the node in `folder`, or None if it is not complete yet."""
+    """Return the ready line that the node in `folder` has printed, or None if it is missing or incomplete."""
     try:
         text = folder.joinpath(READY_NAME).read_bytes()
     except FileNotFoundError:
@@ -242,7 +250,7 @@ def read_ready(folder: Path) -> Ready | None:
 
 
 def log_tail(folder: Path, lines: int) -> list[str]:
-    """The last `lines` lines of a node's log, within its last 256 KiB."""
+    """Return the last `lines` lines of a node's log, reading at most its last 256 KiB."""
     try:
         with folder.joinpath(LOG_NAME).open("rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -253,25 +261,25 @@ def log_tail(folder: Path, lines: int) -> list[str]:
     return text.decode(errors="replace").splitlines()[-lines:] if lines > 0 else []
 
 
-_ENDINGS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+_EXIT_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
-_PATIENCE_S = 10.0  # for the guard to start and end on a busy machine
+_GUARD_GRACE_S = 10.0  # time for the guard process to start and exit on a busy machine
 
 
 async def freeze(pid: int, mark: str, seconds: float) -> bool:
-    """Suspend a process for `seconds`, like a machine that hangs: its sockets stay open. False: it has ended.
+    """Suspend a process for `seconds` to simulate a hung machine, whose sockets stay open.
 
-    The process is running again on return, also after cancellation. A guard process ensures this: it resumes the
-    process after the given time, on request, and when its standard input closes because this process has ended. If the
-    guard itself is killed, this process resumes the other one.
+    Returns False if the process has already exited. Otherwise it is running again on return, even after cancellation. A
+    guard process ensures this: it resumes the process after the given time, on request, or when its stdin closes
+    because this process has died. If the guard itself is killed, this function resumes the process.
     """
     try:
-        return await _guarded(pid, mark, seconds)
+        return await _freeze_with_guard(pid, mark, seconds)
     finally:  # even if the guard was killed
         send_signal(pid, mark, signal.SIGCONT)
 
 
-async def _guarded(pid: int, mark: str, seconds: float) -> bool:
+async def _freeze_with_guard(pid: int, mark: str, seconds: float) -> bool:
     arguments = (str(pid), mark, str(seconds))
     guard = await asyncio.create_subprocess_exec(
         sys.executable,
@@ -282,11 +290,11 @@ async def _guarded(pid: int, mark: str, seconds: float) -> bool:
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.DEVNULL,
         env=environment("guard", {}),
-        cwd="/",  # prevents imports of files in the user's folder that are named like our modules
+        cwd="/",  # prevents importing files in the user's working directory that are named like our modules
         start_new_session=True,
     )
     try:
-        async with asyncio.timeout(seconds + _PATIENCE_S):
+        async with asyncio.timeout(seconds + _GUARD_GRACE_S):
             return await guard.wait() == 0
     except TimeoutError:
         return True
@@ -294,17 +302,17 @@ async def _guarded(pid: int, mark: str, seconds: float) -> bool:
         assert guard.stdin is not None
         guard.stdin.close()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_PATIENCE_S):
+            async with asyncio.timeout(_GUARD_GRACE_S):
                 await guard.wait()
 
 
 def main(arguments: Sequence[str]) -> int:
-    """The guard process. Arguments: PID MARK SECONDS."""
+    """Run the guard process of `freeze`: suspend a process, then resume it. `arguments` are PID MARK SECONDS."""
     pid, mark, seconds = int(arguments[0]), arguments[1], float(arguments[2])
-    signalled, wakes = os.pipe()  # a signal right before `select` would not end it
+    signalled, wakes = os.pipe()  # without this, a signal just before `select` would not interrupt it
     os.set_blocking(wakes, False)
     signal.set_wakeup_fd(wakes)
-    for number in _ENDINGS:
+    for number in _EXIT_SIGNALS:
         signal.signal(number, _end)
     try:
         if not send_signal(pid, mark, signal.SIGSTOP):

@@ -1,4 +1,4 @@
-"""The recovery sheet, made from the files of a full node on this machine, and its QR code."""
+"""Build the recovery sheet from the files of a full node on this machine, and encode it as a QR code."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
     from dfs_core.crypto.recovery import RecoverySheet
 
 QUIET_ZONE = 4  # modules of empty space around the code, as the standard requires
-BYTES_MAX = 3391  # letters and digits in the largest code at this level of error correction
+BYTES_MAX = 3391  # capacity of the largest alphanumeric QR code at error correction level M
 
 
 async def sheet_of(client: Client) -> RecoverySheet:
-    """The sheet of the cluster of a full node, which runs on this machine.
+    """Build the cluster's recovery sheet. `client` must be connected to a full node on this machine.
 
-    The secrets are not sent over the control socket: only users who can read the node's files get them. StoreError,
-    InvalidInput: this user or this node cannot read them.
+    The secrets are read from the node's files and never sent over the control socket, so only users who can read those
+    files get them. Raises StoreError if this user cannot read them, and InvalidInput if the node lacks a secret.
     """
     from dfs_core.catalog.query import SecretEpochFacts
 
@@ -34,13 +34,13 @@ async def sheet_of(client: Client) -> RecoverySheet:
     return await asyncio.to_thread(_read, status.cluster, Path(status.data_dir), epochs)
 
 
-def _read(cluster: str, folder: Path, epochs: list[SecretEpochFacts]) -> RecoverySheet:
+def _read(cluster: str, data_dir: Path, epochs: list[SecretEpochFacts]) -> RecoverySheet:
     from dfs_core.crypto.recovery import RecoverySheet
     from dfs_core.model.ids import ClusterId
     from dfs_core.server.recovery.keyring import Keyring
     from dfs_core.store.data_dir import FolderInUse
 
-    keyring = Keyring(FolderInUse(folder))
+    keyring = Keyring(FolderInUse(data_dir))
     keyring.follow(epochs)
     if keyring.lacking is not None:
         raise InvalidInput(
@@ -50,14 +50,17 @@ def _read(cluster: str, folder: Path, epochs: list[SecretEpochFacts]) -> Recover
 
 
 def matrix_of(text: str) -> list[list[bool]]:
-    """The modules of a QR code with its quiet zone; True is dark. ValueError: more than BYTES_MAX characters."""
+    """Return the QR code for `text` as rows of modules (True is dark), including the quiet zone.
+
+    Raises ValueError if `text` has more than BYTES_MAX characters.
+    """
     if len(text) > BYTES_MAX:
-        raise ValueError(f"a QR code holds {BYTES_MAX} characters, not {len(text)}")
+        raise ValueError(f"a QR code holds at most {BYTES_MAX} characters, not {len(text)}")
     return [[bool(module) for module in row] for row in code_of(text).matrix_iter(border=QUIET_ZONE)]
 
 
 def code_of(text: str) -> segno.QRCode:
-    """The QR code of a text in capitals."""
-    import segno  # most commands need no picture
+    """Return the QR code for `text`, which should be upper case so that the compact alphanumeric mode applies."""
+    import segno  # imported late: most commands need no QR code
 
     return segno.make_qr(text, error="m")

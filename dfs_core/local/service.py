@@ -1,8 +1,8 @@
-"""This machine's node, or what keeps folders the same, as a service: a systemd unit on Linux, a launchd job on macOS.
+"""Run a node or the folder sync daemon as a service: a systemd unit on Linux, a launchd job on macOS.
 
-The service starts the node with the machine, again after a failure, and not again once the cluster has refused it for
-good. A unit of the user needs no administrator; it starts at boot if systemd lets the user's services *linger*. A unit
-of the system is confined to the node's folder.
+The service starts the node at boot and restarts it after a failure, unless the cluster has rejected it permanently. A
+user unit needs no administrator; it starts at boot if systemd has *lingering* enabled for the user. A system unit is
+sandboxed to the node's data directory.
 """
 
 from __future__ import annotations
@@ -23,59 +23,60 @@ import msgspec
 
 from dfs_core.errors import ConfigError, InvalidInput, NodeFailed
 
+# Identifies installed files as ours, including those of older releases, so it must not be reworded.
 MADE_BY = "Written by 'dfs-core service install'; 'dfs-core service remove' deletes it."
 
-SYSTEM_LOGS = Path("/Library/Logs")  # of macOS
+SYSTEM_LOGS = Path("/Library/Logs")  # on macOS
 
-FINAL_CODES = (2, 15)  # the command line is invalid; the cluster refuses the node for good
+FINAL_CODES = (2, 15)  # exit codes that prevent a restart: invalid command line, node permanently rejected
 
 SIGNALLED = 128
 _BY_SIGNAL = ("2", "3")  # CLD_KILLED, CLD_DUMPED: the status is the signal's number
 
 _PLAIN = re.compile(r"[A-Za-z0-9_@:./=+,-]+")
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
-_COMMAND_S = 90.0  # stopping a node takes up to a minute
-_LOOK_S = 0.2
+_COMMAND_TIMEOUT_S = 90.0  # stopping a node takes up to a minute
+_POLL_S = 0.2
 
 
 def program(*words: str) -> list[str]:
-    """A command of this installation of dfs."""
+    """Return the command line that runs this installation's `dfs-core` with the arguments `words`."""
     script = Path(sys.executable).with_name("dfs-core")
     return [*([str(script)] if script.exists() else [sys.executable, "-m", "dfs_core"]), *words]
 
 
 @dataclass(frozen=True, slots=True)
 class FoldersPlan:
-    """A service of the user that keeps folders the same (`dfs-core folder`)."""
+    """The configuration of the per-user service that runs the folder sync daemon (`dfs-core folder run`)."""
 
-    home: Path  # of dfs, with the list of folders
+    home: Path  # DFS_HOME, which holds the list of synced folders
 
     @property
     def command(self) -> list[str]:
-        """The command line."""
+        """The command line that the service runs."""
         return program("folder", "run")
 
 
 @dataclass(frozen=True, slots=True)
 class ServicePlan:
-    """What the service runs. `writes`: other folders than `data_dir` that the node writes to."""
+    """The configuration of a node's service. `writes` lists directories besides `data_dir` that the node writes to."""
 
     data_dir: Path
-    options: tuple[str, ...] = ()  # of 'dfs-core node'
-    user: str = ""  # of a system service; empty: the folder's owner
-    environment: Path | None = None  # a file with variables
+    options: tuple[str, ...] = ()  # passed to 'dfs-core node'
+    user: str = ""  # the account of a system service; if empty, the owner of `data_dir`
+    environment: Path | None = None  # a file with environment variables
     writes: tuple[Path, ...] = ()
 
     @property
     def command(self) -> list[str]:
-        """The command line."""
+        """The command line that the service runs."""
         return program("node", "--data-dir", str(self.data_dir), *self.options)
 
 
 class ServiceState(msgspec.Struct, frozen=True):
-    """A service as the operating system reports it. `exit_code`: of the node's last run; -1: unknown.
+    """The state of a service as the operating system reports it.
 
-    After a signal it is 128 more than the signal's number, as in shells.
+    `exit_code` is from the last run, or -1 if unknown. After a signal it is 128 plus the signal's number, as in shells.
     """
 
     name: str
@@ -88,13 +89,14 @@ class ServiceState(msgspec.Struct, frozen=True):
 
 
 def service(name: str, *, system: bool, folder: Path | None = None, of_node: bool = True) -> Service:
-    """The service `name` of this user or of the `system`. `folder`: for its description, by default the usual one.
+    """Return a handle for the user service `name`, or for the system service if `system` is true.
 
-    `of_node`: it may also be one of the system, which errors then recommend. ConfigError: this machine has neither
-    systemd nor launchd.
+    `folder` overrides the directory of the unit file or property list. `of_node` is true for a node's service, in which
+    case error messages may suggest --system. Raises ConfigError if this machine has neither systemd nor launchd, and
+    InvalidInput if `name` is malformed.
     """
     if not _NAME.fullmatch(name):
-        raise InvalidInput(f"a service has a name of letters, digits, '.', '_' or '-', not {name!r}")
+        raise InvalidInput(f"a service name may contain only letters, digits, '.', '_' and '-', not {name!r}")
     if sys.platform == "darwin":
         return LaunchdJob(name, system=system, folder=folder, of_node=of_node)
     if shutil.which("systemctl") is None:
@@ -103,7 +105,7 @@ def service(name: str, *, system: bool, folder: Path | None = None, of_node: boo
 
 
 def services_of(data_dir: Path) -> list[ServiceState]:
-    """The services of this user and of the system that run the node in `data_dir`. Only finds those named 'dfs'."""
+    """Return the user and system services that run the node in `data_dir`. Only services named 'dfs' are found."""
     found = []
     for system in (False, True):
         try:
@@ -116,26 +118,30 @@ def services_of(data_dir: Path) -> list[ServiceState]:
 
 
 class SystemdUnit:
-    """A systemd unit. `path`: of its description."""
+    """A service managed by systemd. `path` is its unit file."""
 
     def __init__(self, name: str, *, system: bool, folder: Path | None = None, of_node: bool = True) -> None:
         self.name, self._system, self._of_node = name, system, of_node
-        self.path = (folder or _unit_folder(system)) / f"{name}.service"
+        self.path = (folder or _unit_directory(system)) / f"{name}.service"
 
     def text(self, plan: ServicePlan | FoldersPlan) -> str:
-        """The unit file."""
+        """Return the content of the unit file for `plan`."""
         lines = _folders_unit(plan) if isinstance(plan, FoldersPlan) else _unit(plan, self.name, system=self._system)
         return "\n".join([f"# {MADE_BY}", *lines, ""])
 
     def install(self, plan: ServicePlan | FoldersPlan) -> None:
-        """Write the description, and start it now and with the machine. NodeFailed, ConfigError, InvalidInput."""
+        """Write the unit file, enable the service and (re)start it.
+
+        Raises NodeFailed if systemctl fails, ConfigError if writing the file needs root, and InvalidInput if an
+        existing file was not written by dfs.
+        """
         _write(self.path, self.text(plan).encode())
         self._control("daemon-reload")
         self._control("enable", self.path.name)
         self._control("restart", self.path.name)  # 'enable --now' would leave a running node with the old settings
 
     def remove(self) -> bool:
-        """Stop the node and delete the description. False: there is none."""
+        """Stop the service and delete its unit file. Returns False if it was not installed."""
         if not self.path.exists():
             return False
         _check_ours(self.path)
@@ -147,57 +153,60 @@ class SystemdUnit:
     def state(self) -> ServiceState:
         if not self.path.exists():
             return ServiceState(self.name, str(self.path), installed=False)
-        asked = "ActiveState,UnitFileState,MainPID,ExecMainCode,ExecMainStatus"
-        shown = self._control("show", self.path.name, f"--property={asked}")
-        facts = dict(line.partition("=")[::2] for line in shown.splitlines())
-        enabled = facts.get("UnitFileState") == "enabled"
-        exit_code = _number(facts.get("ExecMainStatus"), -1)
-        if facts.get("ExecMainCode") in _BY_SIGNAL:
+        names = "ActiveState,UnitFileState,MainPID,ExecMainCode,ExecMainStatus"
+        shown = self._control("show", self.path.name, f"--property={names}")
+        properties = dict(line.partition("=")[::2] for line in shown.splitlines())
+        enabled = properties.get("UnitFileState") == "enabled"
+        exit_code = _number(properties.get("ExecMainStatus"), -1)
+        if properties.get("ExecMainCode") in _BY_SIGNAL:
             exit_code += SIGNALLED
         return ServiceState(
             self.name,
             str(self.path),
             installed=True,
-            state=facts.get("ActiveState", "unknown"),
+            state=properties.get("ActiveState", "unknown"),
             at_boot=enabled and (self._system or _lingers()),
-            pid=_number(facts.get("MainPID"), 0),
+            pid=_number(properties.get("MainPID"), 0),
             exit_code=exit_code,
         )
 
     def logs(self) -> str:
-        """The command that shows the node's log."""
+        """Return the shell command that shows the service's log."""
         return f"journalctl {'' if self._system else '--user '}-u {self.name}"
 
     def start_at_boot(self) -> bool:
-        """Let the service start without a login. False: only an administrator can (`by_hand`)."""
+        """Make the service start at boot, without a login.
+
+        Returns False if that needs an administrator; `by_hand` returns the command for them.
+        """
         if self._system or _lingers():
             return True
         done = _run(["loginctl", "enable-linger"])
         return done is not None and done.returncode == 0
 
     def by_hand(self) -> str:
-        """The command with which an administrator lets it start at boot."""
+        """Return the shell command with which an administrator makes the service start at boot."""
         return f"sudo loginctl enable-linger {_user_name()}"
 
     def _control(self, *words: str) -> str:
         command = ["systemctl", *([] if self._system else ["--user"]), *words]
         done = _run(command)
         if done is None or done.returncode:
-            said = done.stderr.strip().splitlines()[-1:] if done else []
+            stderr = done.stderr.strip().splitlines()[-1:] if done else []
             hint = "" if self._system else "; log in directly, not with su or sudo"
             hint += ", or install it with --system" if hint and self._of_node else ""
-            failed = f"'{' '.join(command)}' failed: {said[0] if said else 'no answer'}"
-            raise NodeFailed(self.path.name, failed + (hint if said and "bus" in said[0].lower() else ""))
+            failed = f"'{' '.join(command)}' failed: {stderr[0] if stderr else 'no answer'}"
+            raise NodeFailed(self.path.name, failed + (hint if stderr and "bus" in stderr[0].lower() else ""))
         return done.stdout
 
 
 class LaunchdJob:
-    """A launchd job. Its log is a file, since macOS keeps no standard error of services."""
+    """A service managed by launchd. It logs to a file, since macOS does not keep the stderr of services."""
 
     def __init__(self, name: str, *, system: bool, folder: Path | None = None, of_node: bool = True) -> None:
         self.name, self._system, self._of_node = name, system, of_node
-        place = Path("/Library/LaunchDaemons") if system else _home() / "Library/LaunchAgents"
-        self.path = (folder or place) / f"{self._label}.plist"
+        default_directory = Path("/Library/LaunchDaemons") if system else _home() / "Library/LaunchAgents"
+        self.path = (folder or default_directory) / f"{self._label}.plist"
 
     @property
     def _label(self) -> str:
@@ -212,7 +221,11 @@ class LaunchdJob:
         return (SYSTEM_LOGS if self._system else _home() / "Library/Logs") / f"{self.name}.log"
 
     def text(self, plan: ServicePlan | FoldersPlan) -> str:
-        """The property list. launchd restarts after every code but 0, so the node ends with 0 where it must not."""
+        """Return the job's property list.
+
+        launchd restarts a job after any exit code except 0. With `--launchd`, the node therefore exits with 0 when it
+        must not be restarted.
+        """
         if isinstance(plan, FoldersPlan):
             words, variables = plan.command, {"DFS_HOME": str(plan.home)}
         else:
@@ -249,7 +262,7 @@ class LaunchdJob:
             _delete(self.path)
             raise NodeFailed(
                 self._label,
-                f"macOS runs services of a user only after a login at the screen, and {_user_name()} has none"
+                f"macOS runs a user's services only after a desktop login, and {_user_name()} has no desktop session"
                 + (": install it with --system" if self._of_node else ""),
             ) from None
 
@@ -262,16 +275,19 @@ class LaunchdJob:
         return True
 
     def _unload(self) -> None:
-        """Stop the job, if there is one. `bootout` returns before its end, and `bootstrap` would fail until then."""
+        """Stop the job if it is loaded, and wait until it is gone.
+
+        `bootout` returns before the job has exited, and `bootstrap` would fail until then.
+        """
         _run(["launchctl", "bootout", f"{self._domain}/{self._label}"])
-        give_up_at = time.monotonic() + _COMMAND_S
+        give_up_at = time.monotonic() + _COMMAND_TIMEOUT_S
         while self._shown():
             if time.monotonic() >= give_up_at:
-                raise NodeFailed(self._label, f"the node does not end; see {self.logs()}")
-            time.sleep(_LOOK_S)
+                raise NodeFailed(self._label, f"the node does not stop; see {self.logs()}")
+            time.sleep(_POLL_S)
 
     def _shown(self) -> str:
-        """What launchd says about the job; empty: it has none."""
+        """Return the output of `launchctl print` for the job, or "" if the job is not loaded."""
         done = _run(["launchctl", "print", f"{self._domain}/{self._label}"])
         return done.stdout if done is not None and done.returncode == 0 else ""
 
@@ -279,16 +295,16 @@ class LaunchdJob:
         if not self.path.exists():
             return ServiceState(self.name, str(self.path), installed=False)
         shown = self._shown()
-        facts = dict(re.findall(r"^\s*(state|pid|last exit code) = (\S+)", shown, re.MULTILINE))
-        exit_code = _number(facts.get("last exit code"), -1)
-        waits = "failed" if exit_code > 0 else "activating" if shown and exit_code < 0 else "inactive"
+        properties = dict(re.findall(r"^\s*(state|pid|last exit code) = (\S+)", shown, re.MULTILINE))
+        exit_code = _number(properties.get("last exit code"), -1)
+        idle_state = "failed" if exit_code > 0 else "activating" if shown and exit_code < 0 else "inactive"
         return ServiceState(
             self.name,
             str(self.path),
             installed=True,
-            state="active" if facts.get("state") == "running" else waits,
+            state="active" if properties.get("state") == "running" else idle_state,
             at_boot=self._system,
-            pid=_number(facts.get("pid"), 0),
+            pid=_number(properties.get("pid"), 0),
             exit_code=exit_code,
         )
 
@@ -304,16 +320,16 @@ class LaunchdJob:
     def _control(self, *words: str) -> None:
         done = _run(["launchctl", *words])
         if done is None or done.returncode:
-            said = done.stderr.strip() if done else "no answer"
-            raise NodeFailed(self._label, f"'launchctl {' '.join(words)}' failed: {said}")
+            stderr = done.stderr.strip() if done else "no answer"
+            raise NodeFailed(self._label, f"'launchctl {' '.join(words)}' failed: {stderr}")
 
 
-Service = SystemdUnit | LaunchdJob  # of one node
+Service = SystemdUnit | LaunchdJob
 
 
 # -- the unit file
 
-# Works for every user: these need no privileges.
+# Sandbox options that need no privileges, and so also work in user units.
 _CONFINED = (
     "NoNewPrivileges=yes",
     "LockPersonality=yes",
@@ -348,7 +364,7 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
         lines += ["Wants=network-online.target", "After=network-online.target", f"RequiresMountsFor={writes}"]
     lines += ["", "[Service]"]
     if system:
-        # The control socket of a folder with a long path is created there (`transport/control_socket.py`).
+        # The control socket is created there if the data directory's path is too long (`transport/control_socket.py`).
         lines += [f"User={plan.user or _owner(plan.data_dir)}", f"RuntimeDirectory={name}", "RuntimeDirectoryMode=0700"]
         lines += [f"Environment=XDG_STATE_HOME=%t/{name}"]
     if plan.environment:
@@ -370,10 +386,14 @@ def _unit(plan: ServicePlan, name: str, *, system: bool) -> list[str]:
 
 
 def _folders_unit(plan: FoldersPlan) -> list[str]:
-    """It may write to all files of the user, with the permissions that they have in the store."""
+    """Return the lines of the folder sync daemon's unit file.
+
+    The unit has no sandbox or umask: the daemon may write any of the user's files, with the permissions stored in the
+    cluster.
+    """
     return [
         "[Unit]",
-        "Description=dfs: keeps folders the same",
+        "Description=dfs: keeps folders in sync",
         "",
         "[Service]",
         f"Environment={_quoted(f'DFS_HOME={plan.home}')}",
@@ -388,16 +408,16 @@ def _folders_unit(plan: FoldersPlan) -> list[str]:
 
 
 def _quoted(word: str) -> str:
-    """One word of a unit file."""
+    """Quote and escape one word for use in a unit file."""
     if "\n" in word:
-        raise InvalidInput(f"a path in a service has no line break: {word!r}")
+        raise InvalidInput(f"a path in a service must not contain a line break: {word!r}")
     word = word.replace("%", "%%")
     if _PLAIN.fullmatch(word):
         return word
     return '"' + word.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _unit_folder(system: bool) -> Path:
+def _unit_directory(system: bool) -> Path:
     if system:
         return Path("/etc/systemd/system")
     chosen = os.environ.get("XDG_CONFIG_HOME", "")
@@ -408,16 +428,16 @@ def _home() -> Path:
     try:
         return Path.home()
     except RuntimeError:
-        raise InvalidInput("this user has no home folder, so no services: use --system") from None
+        raise InvalidInput("this user has no home directory for user services: use --system") from None
 
 
 # -- the operating system
 
 
 def _run(command: Sequence[str]) -> subprocess.CompletedProcess[str] | None:
-    """None: it could not be run, or did not end."""
+    """Run a command and capture its output. Returns None if it could not be started or timed out."""
     try:
-        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=_COMMAND_S)
+        return subprocess.run(command, capture_output=True, text=True, check=False, timeout=_COMMAND_TIMEOUT_S)
     except (OSError, subprocess.TimeoutExpired):
         return None
 
@@ -437,7 +457,11 @@ def _write(path: Path, content: bytes, mode: int = 0o644) -> None:
 
 
 def _make_log(path: Path, user: str) -> None:
-    """launchd opens the log as the user of a job (`job_setup_attributes` in its core.c), who can make no file there."""
+    """Create a launchd job's log file, owned by `user`.
+
+    launchd opens the log as the job's user (`job_setup_attributes` in its core.c), who cannot create files in that
+    directory.
+    """
     try:
         owner = int(user) if user.isdigit() else pwd.getpwnam(user).pw_uid
     except KeyError:
@@ -462,7 +486,7 @@ def _check_ours(path: Path) -> None:
 
 
 def _lingers() -> bool:
-    """Whether the services of this user run without a login."""
+    """Return whether systemd runs this user's services without a login (lingering)."""
     done = _run(["loginctl", "show-user", _user_name(), "--property=Linger", "--value"])
     return done is not None and done.stdout.strip() == "yes"
 
@@ -471,8 +495,8 @@ def _user_name() -> str:
     return pwd.getpwuid(os.geteuid()).pw_name
 
 
-def _owner(folder: Path) -> str:
-    owner = folder.stat().st_uid
+def _owner(directory: Path) -> str:
+    owner = directory.stat().st_uid
     try:
         return pwd.getpwuid(owner).pw_name
     except KeyError:
@@ -480,7 +504,7 @@ def _owner(folder: Path) -> str:
 
 
 def _variables(path: Path | None) -> dict[str, str]:
-    """The variables in a file with lines of NAME=VALUE, which launchd cannot read itself."""
+    """Parse a file of NAME=VALUE lines into environment variables, since launchd cannot read such a file itself."""
     if path is None:
         return {}
     lines = [line.strip() for line in path.read_text().splitlines()]
@@ -488,5 +512,5 @@ def _variables(path: Path | None) -> dict[str, str]:
     return {name.strip(): value.strip().strip("\"'") for name, value in pairs}
 
 
-def _number(text: str | None, otherwise: int) -> int:
-    return int(text) if text and text.isdigit() else otherwise
+def _number(text: str | None, default: int) -> int:
+    return int(text) if text and text.isdigit() else default

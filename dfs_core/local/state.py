@@ -1,7 +1,8 @@
-"""The record of a local cluster, and the checks of nodes that are to be created.
+"""The state file of a local cluster (cluster.json), port selection, and validation of requests for new nodes.
 
-The record is one JSON document in the cluster's folder, always replaced as a whole; changing it requires the folder's
-lock. It contains which nodes were started. Whether they run is read from the system.
+The state file is a JSON document in the cluster's root directory. It is always replaced as a whole, and only while
+holding the cluster's lock. It records which nodes were started; whether they are running is read from the operating
+system.
 """
 
 from __future__ import annotations
@@ -39,15 +40,15 @@ FORMAT = 1
 _NUMBERED = re.compile(r"[nN]([0-9]{1,3})")  # larger numbers are ordinary names
 
 
-_CHANGING = threading.Lock()
+_UPDATE_LOCK = threading.Lock()
 
 
 class NodeRecord(msgspec.Struct, frozen=True):
-    """A node as it was last started. `pid` 0: stopped on request. `mark` identifies its process (`process`).
+    """A node's entry in cluster.json, as of its last start.
 
-    `stopping`: it was asked to stop, so the end of its process is not a crash.
-
-    `folder`: empty for a node in the cluster's folder.
+    `pid` is 0 if the node was stopped on request. `mark` guards against reuse of the pid (see the module `process`).
+    `stopping` is true once a stop was requested, so that the exit does not count as a crash. `folder` is the node's
+    directory, or empty if that is the default one in the cluster's root.
     """
 
     name: str
@@ -62,7 +63,10 @@ class NodeRecord(msgspec.Struct, frozen=True):
 
 
 class ClusterRecord(msgspec.Struct, frozen=True):
-    """All nodes in the order of their creation. `made` counts all nodes ever created, so that no name is used again."""
+    """The content of cluster.json: all nodes in the order of their creation.
+
+    `made` is the highest number ever used in a node name (n1, n2, …), so that no name is reused.
+    """
 
     format: int = FORMAT
     made: int = 0
@@ -72,14 +76,14 @@ class ClusterRecord(msgspec.Struct, frozen=True):
         return next((node for node in self.nodes if node.name == name), None)
 
     def with_node(self, node: NodeRecord) -> ClusterRecord:
-        """A copy with this node's record replaced or added."""
+        """Return a copy with this node's record replaced or added."""
         if self.find(node.name) is None:
             return msgspec.structs.replace(self, nodes=(*self.nodes, node))
         nodes = tuple(node if other.name == node.name else other for other in self.nodes)
         return msgspec.structs.replace(self, nodes=nodes)
 
     def with_made(self, node: NodeRecord) -> ClusterRecord:
-        """A copy with one more created node. The number in its name is used up."""
+        """Return a copy with a newly created node added, and the number in its name marked as used."""
         number = _NUMBERED.fullmatch(node.name)
         return msgspec.structs.replace(self, made=max(self.made, int(number[1]) if number else 0)).with_node(node)
 
@@ -92,16 +96,17 @@ class _Format(msgspec.Struct):
 
 
 def load(root: Path) -> ClusterRecord:
-    """The record, or an empty one. If the document is damaged, the record is made from the folders of the nodes.
+    """Read cluster.json in `root`, or return an empty record if it does not exist.
 
-    ConfigError: there are none; the document is of a newer format, or cannot be read.
+    If the file is damaged, the record is rebuilt from the nodes' directories. Raises ConfigError if that finds no
+    nodes, or if the file has a newer format or cannot be read.
     """
     document = read_cluster(root)
-    return ClusterRecord() if document is None else _decode(root, document) or _remade(root, document)
+    return ClusterRecord() if document is None else _decode(root, document) or _rebuild(root, document)
 
 
 def _decode(root: Path, document: bytes) -> ClusterRecord | None:
-    """None: it is damaged."""
+    """Decode the content of cluster.json. Returns None if it is damaged; raises ConfigError if its format is newer."""
     try:
         written = msgspec.json.decode(document, type=_Format).format
         if written > FORMAT:
@@ -113,17 +118,17 @@ def _decode(root: Path, document: bytes) -> ClusterRecord | None:
         return None
 
 
-def _remade(root: Path, document: bytes) -> ClusterRecord:
-    """The record as the folders of the nodes show it."""
+def _rebuild(root: Path, document: bytes) -> ClusterRecord:
+    """Rebuild the cluster record from the nodes' directories, when cluster.json (`document`) is damaged."""
     record = ClusterRecord()
     for name, folder in surviving_nodes(root, document).items():
         elsewhere = "" if folder == root / name else str(folder)
         known = NodeRecord(name, preferred_port(len(record.nodes), None), folder=elsewhere)
-        ready = process.read_ready(folder)  # None: its last start failed
+        ready = process.read_ready(folder)  # None if its last start failed
         if ready is not None:
             port = int(ready.listen.rpartition(":")[2])
             known = msgspec.structs.replace(known, port=port, node_id=ready.node_id, control=ready.control)
-            if answers(ready.control):  # otherwise another process may have got its id
+            if answers(ready.control):  # otherwise its pid may have been reused
                 mark = process.mark_of(ready.pid) or ""
                 known = msgspec.structs.replace(known, pid=ready.pid, mark=mark, ready=True)
         record = record.with_made(known)
@@ -131,7 +136,7 @@ def _remade(root: Path, document: bytes) -> ClusterRecord:
 
 
 def answers(control: Path | str) -> bool:
-    """Whether a process listens at this socket."""
+    """Return whether a process is listening on this Unix socket."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         try:
             probe.connect(str(control))
@@ -141,39 +146,45 @@ def answers(control: Path | str) -> bool:
 
 
 def mend(root: Path) -> str:
-    """If the document is damaged, replace it by one made from the folders of the nodes, and say so; else "".
+    """Rebuild cluster.json from the nodes' directories if it is damaged, keeping the old file under another name.
 
-    The damaged one is kept under another name.
+    Returns a message for the user about the repair, or "" if none was needed.
     """
     document = read_cluster(root)
     if document is None or _decode(root, document) is not None:
         return ""
-    record, kept = _remade(root, document), f"{STATE_NAME}.damaged"
+    record, kept = _rebuild(root, document), f"{STATE_NAME}.damaged"
     (root / kept).write_bytes(document)
     save(root, record)
     names = ", ".join(node.name for node in record.nodes)
-    return f"{STATE_NAME} was damaged and was made again from the folders of the nodes ({names}); the old one is {kept}"
+    return (
+        f"{STATE_NAME} was damaged and has been rebuilt from the nodes' directories ({names}); the old file is {kept}"
+    )
 
 
 def save(root: Path, record: ClusterRecord) -> None:
-    """Replace the document. After a crash of this process, the old or the new one is there."""
+    """Replace cluster.json atomically, so that a crash of this process leaves either the old or the new file."""
     temporary = root / f".{STATE_NAME}.new"
     temporary.write_bytes(msgspec.json.format(msgspec.json.encode(record)) + b"\n")
-    if any(node.folder for node in record.nodes):  # after a power cut, `load` finds only nodes in `root` without it
+    if any(node.folder for node in record.nodes):  # if a power cut damaged the file, `load` would miss these nodes
         sync_path(temporary)
     temporary.replace(root / STATE_NAME)
 
 
 def change(root: Path, changed: Callable[[ClusterRecord], ClusterRecord]) -> None:
-    """Replace the document with the result of `changed`. Any thread may call this while the process has the lock."""
-    with _CHANGING:
+    """Update cluster.json by applying `changed` to the current record.
+
+    This is thread-safe, but the process must hold the cluster's lock.
+    """
+    with _UPDATE_LOCK:
         save(root, changed(load(root)))
 
 
 @contextlib.asynccontextmanager
 async def locked(root: Path, *, timeout_s: float) -> AsyncIterator[None]:
-    """Lock the cluster's folder against other processes; create it if needed. StoreError: another process keeps the
-    lock.
+    """Lock the cluster against other processes for the block, creating its root directory if needed.
+
+    Raises StoreError if another process holds the lock for longer than `timeout_s`.
     """
     descriptor = _open_lock(root)
     try:
@@ -195,7 +206,7 @@ def _open_lock(root: Path) -> int:
 
 
 def _holder(descriptor: int) -> str:
-    """The process that has the lock, and how to end it."""
+    """Describe the process that holds the lock, and how to stop it, for an error message."""
     pid = os.pread(descriptor, 20, 0).decode(errors="replace").strip()
     return f"process {pid} ('kill {pid}' ends it)" if pid.isdecimal() else "another process"
 
@@ -218,14 +229,14 @@ PORT_MIN, PORT_MAX = 1024, 65535  # lower ports need administrator rights
 
 
 def preferred_port(index: int, base_port: int | None) -> int:
-    """The port for node number `index` (from 0): from `base_port` on, else 3000, 7000, 5000, 5001, …"""
+    """Return the port for node number `index` (from 0): `base_port + index`, or by default 3000, 7000, 5000, 5001, …"""
     if base_port is not None:
         return base_port + index
     return FIRST_PORTS[index] if index < len(FIRST_PORTS) else FIRST_PORTS[-1] + index - len(FIRST_PORTS) + 1
 
 
 def is_free(port: int) -> bool:
-    """Whether a listener can be opened on `port` now."""
+    """Return whether a listener can be opened on `port` now."""
     with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as probe:
         # Like the node's own listener, this accepts a port with old connections in TIME_WAIT.
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -238,19 +249,19 @@ def is_free(port: int) -> bool:
 
 
 def lacked_port(error: NodeFailed, port: int) -> bool:
-    """Whether a node failed because another program had its port, even if only for a moment."""
+    """Return whether a node failed to start because another program was using its port, even if only briefly."""
     return not is_free(port) or PORT_IN_USE in str(error)
 
 
-def choose_port(wished: int, taken: Collection[int]) -> int:
-    """`wished`, or the next port that is neither in `taken` nor in use.
+def choose_port(preferred: int, taken: Collection[int]) -> int:
+    """Return the first port from `preferred` upwards that is neither in `taken` nor in use.
 
-    ConfigError: there is none.
+    Raises ConfigError if there is no such port.
     """
-    for port in range(wished, PORT_MAX + 1):
+    for port in range(preferred, PORT_MAX + 1):
         if port not in taken and is_free(port):
             return port
-    raise ConfigError(f"no free port from {wished} on; choose others with --base-port")
+    raise ConfigError(f"no free port from {preferred} upwards; choose others with --base-port")
 
 
 NAME_LENGTH_MAX = 24
@@ -259,10 +270,10 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
 class NodeWish(msgspec.Struct, frozen=True):
-    """A node to create. Empty fields and 0 get defaults (`with_defaults`). The command line and the dashboard use it.
+    """A request to create a node in a local cluster. Fields that are empty or 0 get defaults.
 
-    `folder` will contain its data, its log and its ready line. `capacity`: bytes, 0 for what its disk has free.
-    `invitation`: by default a node of the cluster invites it.
+    `folder` is the directory for the node's data and log. `capacity` is in bytes; 0 means the free space of its disk.
+    Without an `invitation`, a running node of the cluster issues one.
     """
 
     name: str = ""
@@ -273,56 +284,59 @@ class NodeWish(msgspec.Struct, frozen=True):
 
 
 def with_defaults(wish: NodeWish, root: Path, known: ClusterRecord, base_port: int | None = None) -> NodeWish:
-    """The wish with defaults for name, folder and port.
+    """Return the node request `wish` with defaults filled in for its name, directory and port.
 
-    Names count up and are never used again; the port is the next free one. ConfigError: there is none.
+    Names count up and are never reused, and the port is the next free one. Raises ConfigError if no port is free.
     """
     number = known.made
     while any(node.name.casefold() == f"n{number + 1}" for node in known.nodes):
         number += 1  # a user has taken this name
     name = wish.name or f"n{number + 1}"
-    folder = os.path.abspath(os.path.expanduser(wish.folder)) if wish.folder else str(root / name)  # noqa: PTH100, PTH111 - a folder that is no path yet is no error here
+    folder = os.path.abspath(os.path.expanduser(wish.folder)) if wish.folder else str(root / name)  # noqa: PTH100, PTH111 - an invalid path must not raise here
     port = wish.port or choose_port(preferred_port(number, base_port), {node.port for node in known.nodes})
     return msgspec.structs.replace(wish, name=name, folder=folder, port=port)
 
 
 def problems(wish: NodeWish, root: Path, known: ClusterRecord) -> dict[str, str]:
-    """The problems of a wish from `with_defaults`, by field; empty if it can be tried. Looks at disks."""
+    """Validate a node request whose defaults are filled in. Return a problem description for each invalid field.
+
+    Does blocking I/O.
+    """
     found = {
-        "name": _name_trouble(wish.name, root, known.nodes),
-        "folder": _folder_trouble(Path(wish.folder), wish.name, root, known.nodes),
-        "port": _port_trouble(wish.port, known.nodes),
-        "capacity": _capacity_trouble(wish.capacity),
-        "invitation": _invitation_trouble(wish.invitation, known.nodes),
+        "name": _name_problem(wish.name, root, known.nodes),
+        "folder": _directory_problem(Path(wish.folder), wish.name, root, known.nodes),
+        "port": _port_problem(wish.port, known.nodes),
+        "capacity": _capacity_problem(wish.capacity),
+        "invitation": _invitation_problem(wish.invitation, known.nodes),
     }
-    return {field: said for field, said in found.items() if said}
+    return {field: problem for field, problem in found.items() if problem}
 
 
 def record_of(wish: NodeWish, root: Path) -> NodeRecord:
-    """The record of a node that was created from this wish."""
+    """Return the cluster.json record for a node created from the request `wish`."""
     return NodeRecord(wish.name, wish.port, folder="" if wish.folder == str(root / wish.name) else wish.folder)
 
 
 def refuse(found: dict[str, str]) -> None:
-    """InvalidInput with the first problem, if there is one."""
-    for said in found.values():
-        raise InvalidInput(said)
+    """Raise InvalidInput with the first of the problems in `found`, if there are any."""
+    for problem in found.values():
+        raise InvalidInput(problem)
 
 
 def free_bytes(folder: Path) -> int:
-    """The free space on the disk of this folder; -1: unknown."""
-    for place in (folder, *folder.parents):
+    """Return the free space on the disk that holds `folder` or its nearest existing parent, or -1 if unknown."""
+    for path in (folder, *folder.parents):
         try:
-            return shutil.disk_usage(place).free
+            return shutil.disk_usage(path).free
         except OSError:
             continue
     return -1
 
 
-def _name_trouble(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
+def _name_problem(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     if not _NAME.fullmatch(name) or len(name) > NAME_LENGTH_MAX:
         return f"a name has up to {NAME_LENGTH_MAX} letters, digits, '.', '_' or '-', and begins with a letter or digit"
-    # Some file systems take N1 and n1 for the same name.
+    # Some file systems are case-insensitive, so N1 and n1 would collide.
     if any(node.name.casefold() == name.casefold() for node in nodes):
         return f"a node {name} exists already; choose another name"
     if (root / name).is_file() or name in (LOCK_NAME, STATE_NAME):
@@ -330,44 +344,44 @@ def _name_trouble(name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     return ""
 
 
-def _folder_trouble(folder: Path, name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
+def _directory_problem(directory: Path, name: str, root: Path, nodes: Collection[NodeRecord]) -> str:
     for node in nodes:
         taken = Path(node.folder or root / node.name)
-        if folder == taken or taken in folder.parents:
-            return f"this is the folder of {node.name}; choose a new or empty one"
-        if folder in taken.parents and folder != root:
-            return f"this folder contains {node.name}; choose a new or empty one"
-    if folder == root or folder in root.parents:
-        return "this folder contains the cluster's own; choose a new or empty one"
+        if directory == taken or taken in directory.parents:
+            return f"this is the directory of {node.name}; choose a new or empty one"
+        if directory in taken.parents and directory != root:
+            return f"this directory contains {node.name}; choose a new or empty one"
+    if directory == root or directory in root.parents:
+        return "this directory contains the cluster's own files; choose a new or empty one"
     try:
-        foreign = sorted(set(os.listdir(folder)) - OWN_NAMES - BROUGHT)  # noqa: PTH208 - names are all that is wanted
-        made = folder != root / name and (folder / DATA_NAME / MARKER_NAME).exists()
+        foreign = sorted(set(os.listdir(directory)) - OWN_NAMES - BROUGHT)  # noqa: PTH208 - only the names are needed
+        made = directory != root / name and (directory / DATA_NAME / MARKER_NAME).exists()
     except FileNotFoundError:
-        return _unmakeable(folder)
+        return _creation_problem(directory)
     except NotADirectoryError:
-        return "this is a file; choose a new or empty folder"
+        return "this is a file; choose a new or empty directory"
     except OSError as error:
         return f"it cannot be read: {error.strerror or error}"
     if foreign:
-        return f"it is not empty (it contains {foreign[0]!r}); choose a new or empty folder"
+        return f"it is not empty (it contains {foreign[0]!r}); choose a new or empty directory"
     if made:
-        return "it already contains a node; choose a new or empty folder"
-    if not os.access(folder, os.W_OK | os.X_OK):
-        return "no permission to write there; choose another folder"
+        return "it already contains a node; choose a new or empty directory"
+    if not os.access(directory, os.W_OK | os.X_OK):
+        return "no permission to write there; choose another directory"
     return ""
 
 
-def _unmakeable(folder: Path) -> str:
-    """Why a missing folder cannot be created; empty if it can."""
-    above = next(place for place in folder.parents if place.exists())
+def _creation_problem(directory: Path) -> str:
+    """Return why a missing directory cannot be created, or "" if it can."""
+    above = next(path for path in directory.parents if path.exists())
     if not above.is_dir():
-        return f"{above} is a file; choose another folder"
+        return f"{above} is a file; choose another directory"
     if not os.access(above, os.W_OK | os.X_OK):
-        return f"no permission to create a folder in {above}; choose another one"
+        return f"no permission to create a directory in {above}; choose another one"
     return ""
 
 
-def _port_trouble(port: int, nodes: Collection[NodeRecord]) -> str:
+def _port_problem(port: int, nodes: Collection[NodeRecord]) -> str:
     if not PORT_MIN <= port <= PORT_MAX:
         return f"a port is between {PORT_MIN} and {PORT_MAX}"
     owner = next((node.name for node in nodes if node.port == port), "")
@@ -377,21 +391,21 @@ def _port_trouble(port: int, nodes: Collection[NodeRecord]) -> str:
         free = choose_port(port, {node.port for node in nodes})
     except DfsError:
         free = 0
-    by = f"is {owner}'s" if owner else "is in use by another program"
+    by = f"is used by {owner}" if owner else "is in use by another program"
     return f"port {port} {by}; {f'{free} is free' if free else 'choose a lower one'}"
 
 
-def _capacity_trouble(capacity: int) -> str:
+def _capacity_problem(capacity: int) -> str:
     if not capacity:
         return ""
     if capacity < CHUNK_BYTES_MAX:
-        return f"less than one chunk may need ({CHUNK_BYTES_MAX >> 20} MiB); enter for example 500G or 1.5T"
+        return f"smaller than the largest chunk ({CHUNK_BYTES_MAX >> 20} MiB); enter for example 500G or 1.5T"
     if capacity > CAPACITY_BYTES_MAX:
         return "larger than any disk; enter for example 500G or 1.5T"
     return ""
 
 
-def _invitation_trouble(line: str, nodes: Collection[NodeRecord]) -> str:
+def _invitation_problem(line: str, nodes: Collection[NodeRecord]) -> str:
     if not line:
         return ""
     from dfs_core.crypto.invitation import Invitation  # most nodes are invited by the cluster itself

@@ -1,1 +1,1 @@
-"""Links between nodes: the protocol, its sockets, and the mesh of links to all members."""
+"""Connections ("links") between nodes and from clients: the wire protocol, sockets, TLS, and the peer mesh."""

@@ -1,12 +1,12 @@
-"""The path of a node's control socket: `<data>/control.sock`, or a short path that is stored in `<data>/control.path`.
+"""Locate a node's control socket: `<data>/control.sock`, or a short path recorded in `<data>/control.path`.
 
-The path of a Unix socket may have about a hundred bytes, that of a data folder thousands. If the usual path is too
-long, the socket is created in another folder of the user, and its path is stored in the data folder, so clients need to
-know only the data folder. The other folder must exist as long as the node runs; `XDG_RUNTIME_DIR` is deleted when the
-user logs out. Whoever can open the socket controls the node, so the folder must belong to the user and be closed to
-others.
+The path of a Unix socket is limited to about a hundred bytes, while a data directory's path can have thousands. If the
+usual path is too long, the socket is created in another directory of the user, and its path is written to the data
+directory, so clients still need to know only the data directory. That other directory must exist as long as the node
+runs, which rules out `XDG_RUNTIME_DIR` (deleted at logout). Any user who can open the socket controls the node, so the
+directory must be owned by the node's user and inaccessible to others.
 
-This module imports little, since every command loads it.
+This module has few imports, since every command loads it.
 """
 
 from __future__ import annotations
@@ -26,10 +26,11 @@ POINTER_NAME = "control.path"
 
 
 def control_socket_path(data_dir: Path) -> Path:
-    """The path on which the node in `data_dir` should listen. Only the node calls this, while it has the folder's lock.
+    """Choose the path of the control socket for the node in `data_dir`, and record it for clients.
 
-    Afterwards `find_control_socket` returns the same path, and its folder exists. The socket is neither created nor
-    deleted. Blocks. StoreError: no path is both short enough and safe; the message says what to do.
+    Only the node calls this, while holding the data directory's lock. Afterwards `find_control_socket` returns the same
+    path, and its parent directory exists. The socket itself is neither created nor deleted. Does blocking I/O. Raises
+    StoreError if no path is both short enough and safe.
     """
     data_dir = data_dir.absolute()
     pointer, path = data_dir / POINTER_NAME, data_dir / SOCKET_NAME
@@ -38,17 +39,17 @@ def control_socket_path(data_dir: Path) -> Path:
             pointer.unlink(missing_ok=True)
             return path
         found = data_dir.stat()
-        path = _lasting_folder() / f"{found.st_dev:x}-{found.st_ino:x}.sock"  # identifies the folder on this machine
+        path = _socket_directory() / f"{found.st_dev:x}-{found.st_ino:x}.sock"  # unique for this data directory
         _replace(pointer, os.fsencode(path))
     except OSError as error:
-        raise StoreError(f"no place for the control socket of {data_dir}: {error}") from error
+        raise StoreError(f"cannot create the control socket for {data_dir}: {error}") from error
     return path
 
 
 def find_control_socket(data_dir: Path | str) -> Path:
-    """The path on which the node in `data_dir` listens when it runs. Blocks.
+    """Return the path of the control socket on which the node in `data_dir` listens when it is running.
 
-    StoreError: control.path cannot be used.
+    Does blocking I/O. Raises StoreError if the file control.path exists but is unreadable or invalid.
     """
     data_dir = Path(data_dir).absolute()
     pointer = data_dir / POINTER_NAME
@@ -59,7 +60,7 @@ def find_control_socket(data_dir: Path | str) -> Path:
     except OSError as error:
         raise StoreError(f"{pointer}: {error.strerror}; run as the user who runs the node") from error
     if not text.startswith(b"/") or b"\0" in text or len(text) > CONTROL_PATH_BYTES_MAX:
-        raise StoreError(f"{pointer} names no socket; start the node again, it writes a new one")
+        raise StoreError(f"{pointer} does not contain a socket path; restart the node to rewrite it")
     return Path(os.fsdecode(text))
 
 
@@ -67,38 +68,39 @@ def _fits(path: Path) -> bool:
     return len(os.fsencode(path)) <= CONTROL_PATH_BYTES_MAX
 
 
-def _lasting_folder() -> Path:
-    """A private folder of this user with a short path. It is created if necessary."""
+def _socket_directory() -> Path:
+    """Return a directory with a short path that only this user can access, creating it if necessary."""
     refused = ""
-    for place in _places():
-        if not _fits(place / f"{2**64 - 1:x}-{2**64 - 1:x}.sock"):
+    for directory in _candidate_directories():
+        if not _fits(directory / f"{2**64 - 1:x}-{2**64 - 1:x}.sock"):
             continue
         try:
-            place.mkdir(mode=0o700, parents=True, exist_ok=True)
-            found = place.lstat()
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            found = directory.lstat()
         except OSError as error:
-            refused = refused or f"{place}: {error.strerror}"
+            refused = refused or f"{directory}: {error.strerror}"
             continue
         if stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o077:
-            return place
-        refused = refused or f"{place} is not a private folder of yours; another user may have created it"
-    raise StoreError(f"no place for the node's control socket: {refused}. Set XDG_STATE_HOME to a folder of your own")
+            return directory
+        refused = refused or f"{directory} is not a private directory of yours; another user may have created it"
+    raise StoreError(f"cannot create the node's control socket: {refused}. Set XDG_STATE_HOME to a directory you own")
 
 
-def _places() -> Iterator[Path]:
-    """Candidates, best first. The home folder exists longest; a service may have none, or no permission to write
-    there.
+def _candidate_directories() -> Iterator[Path]:
+    """Yield candidate directories for the control socket, best first.
+
+    The home directory is the most permanent, but a service may have none, or may not be allowed to write there.
     """
     state = os.environ.get("XDG_STATE_HOME", "")
     if state.startswith("/"):
         yield Path(state) / "dfs"
-    with suppress(RuntimeError):  # no home is known
+    with suppress(RuntimeError):  # the user has no home directory
         yield Path.home() / ".local/state/dfs"
-    yield Path("/tmp") / f"dfs-{os.geteuid()}"  # others can write to /tmp, so the folder is checked
+    yield Path("/tmp") / f"dfs-{os.geteuid()}"  # others can write to /tmp, so the caller checks the owner
 
 
 def _replace(path: Path, content: bytes) -> None:
-    """Replace the file atomically. It is not synced, since each start of the node writes it again."""
+    """Replace the file atomically. It is not fsynced, since the node rewrites it at every start."""
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)
     file = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

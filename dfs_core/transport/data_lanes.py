@@ -1,11 +1,11 @@
-"""Lanes: separate connections for the data of chunks, with one request at a time (docs/protocol.md, "Lanes").
+"""Lanes: extra connections that carry chunk data, one request at a time (docs/protocol.md, "Lanes").
 
-Moving chunks through the event loop would leave little time for anything else. A lane is a blocking socket whose data
-is moved by threads, so the loop only passes complete chunks and waits for the answers. All other messages use the link,
-to which each lane belongs and with which it ends.
+Moving chunk data through the event loop would leave it little time for anything else. A lane is a blocking socket
+served by threads, so the loop only hands over complete chunks and waits for the replies. All other messages use the
+link, which is the main connection to the peer. Each lane belongs to one link and is closed with it.
 
-A peer requests a token over its link, dials the listener's port, and sends the token first. No token starts like a TLS
-handshake, so the listener can distinguish them by the first bytes.
+To open a lane, a peer requests a token over its link, dials the listener's port, and sends the token first. No token
+starts like a TLS handshake, so the listener can tell lanes from links by their first bytes.
 """
 
 from __future__ import annotations
@@ -58,29 +58,30 @@ from dfs_core.transport.sockets import give_way, readable
 P = ParamSpec("P")
 T = TypeVar("T")
 _CODEC = CODECS["compact"]
-_DEAD_AFTER_S = 30  # without an answer from the other system; a busy node may read nothing for some seconds
+_DEAD_AFTER_S = 30  # without a TCP acknowledgement; a busy node may read nothing for several seconds
 
 
 class LaneLost(Exception):
-    """The lane can no longer be used, but its link may work. The text contains the reason."""
+    """A lane (a connection for chunk data) has failed, though its link may still work. The message gives the reason."""
 
 
 class Lane:
-    """One end of a lane. Only one task at a time may use the coroutines.
+    """One end of an encrypted connection for chunk data. Only one task at a time may call its coroutines.
 
-    After a cancelled call the lane is closed, since the other side may have received a part of the data.
+    Cancelling a call closes the lane, since the other side may have received only part of the data.
     """
 
     def __init__(
         self, connection: socket.socket, link: Link, threads: Executor, secret: bytes, token: bytes = b""
     ) -> None:
-        """`connection` is connected, and will be closed with the lane. `open` must follow. Only the dialler has the
-        `token`.
+        """Take ownership of the connected socket `connection`. The caller must call `open` next.
+
+        `secret` encrypts the traffic. `token` is given only on the side that dialled.
         """
         self.link = link
         link.lanes.add(self)
         self.busy = False  # a request is in progress
-        self.handling: asyncio.Task[None] | None = None  # the handler of the other side's request
+        self.handling: asyncio.Task[None] | None = None  # the task that handles the other side's request
         self.used = True  # since the last check for idle lanes
         self.lost = False
         self._connection, self._threads = connection, threads
@@ -89,64 +90,71 @@ class Lane:
         self._writer = RecordWriter(secret, dialled=bool(token))
         self._reader = RecordReader(secret, dialled=bool(token))
         self._record = memoryview(bytearray(RECORD_BYTES_MAX + OVERHEAD_BYTES))  # the current record
-        _prepare(connection)
+        _configure_socket(connection)
 
-    # -- called in the loop
+    # -- called on the event loop
 
     async def open(self) -> None:
-        """Exchange greetings. LaneLost: the other side does not have the secret."""
+        """Perform the handshake. Raises LaneLost if it fails, for example because the peer lacks the lane's secret."""
         await self._run(self._greet, self._token)
 
     async def ask(self, request: Message, data: Buffer, *, timeout_s: float) -> Message:
-        """As `Mesh.send_bytes`. LaneLost: the request may have been executed."""
-        reply = await self._run(self._ask, request, data, timeout_s)
+        """Send a request followed by `data`, and return the reply.
+
+        Raises LaneLost if the lane fails; the request may have been executed anyway. Otherwise behaves like
+        `Mesh.send_bytes`.
+        """
+        reply = await self._run(self._send_request, request, data, timeout_s)
         self.link.lanes_sent_bytes += len(data)
         return reply
 
     async def fetch(self, request: Message, *, size_max: int, timeout_s: float) -> tuple[Message, bytearray]:
-        """As `Mesh.fetch_bytes`. LaneLost: not all data arrived."""
+        """Send a request, and return the reply and the data that follows it.
+
+        Raises LaneLost if the lane fails before all data has arrived. Otherwise behaves like `Mesh.fetch_bytes`.
+        """
         reply, data = await self._run(self._fetch, request, size_max, timeout_s)
         self.link.lanes_received_bytes += len(data)
         return reply, data
 
     async def request(self) -> msgspec.Struct:
-        """The next request of the other side. Waits without a thread."""
+        """Wait for the peer's next request and return it. No thread is occupied while waiting."""
         await readable(self._connection)
         self._connection.setblocking(True)  # some event loops change this
         return await self._run(self._receive)
 
     async def send(self, message: msgspec.Struct, data: Buffer = b"") -> None:
-        """Send a message and its data."""
+        """Send a message, followed by `data`."""
         await self._run(self._send, message, data)
         self.link.lanes_sent_bytes += len(data)
 
     async def read_into(self, buffer: memoryview) -> None:
-        """Fill `buffer` with the next data."""
+        """Fill `buffer` with the next bytes from the peer."""
         await self._run(self._fill, buffer)
         self.link.lanes_received_bytes += len(buffer)
 
     def drop(self) -> None:
-        """Abort whatever is in progress. `close` must follow."""
+        """Shut down the socket, aborting any transfer in progress. The caller must still call `close`."""
         self.lost = True
         with contextlib.suppress(OSError):
             self._connection.shutdown(socket.SHUT_RDWR)
 
     def end(self) -> None:
-        """The link was closed."""
+        """Abort the lane and cancel its running handler, because its link was closed."""
         self.drop()
         if self.handling is not None:
             self.handling.cancel()
 
     async def close(self) -> None:
-        """Drop the lane, and close the socket once no thread uses it."""
+        """Abort any transfer, and close the socket once no thread is using it."""
         self.drop()
         self.link.lanes.discard(self)
         if self._running is not None:
-            await _ended(self._running)
+            await _wait_for_thread(self._running)
         self._connection.close()
 
     async def _run(self, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run `call` in a thread. Waits for its end even when cancelled, since it uses the caller's memory."""
+        """Run `call` in a thread. Wait for it to finish even if cancelled, since it uses the caller's buffers."""
         self.used = True
         self._running = running = asyncio.get_running_loop().run_in_executor(
             self._threads, lambda: call(*args, **kwargs)
@@ -155,7 +163,7 @@ class Lane:
             return await asyncio.shield(running)
         except asyncio.CancelledError:
             self.drop()
-            await _ended(running)
+            await _wait_for_thread(running)
             raise
         except OSError as error:
             self.drop()
@@ -166,19 +174,19 @@ class Lane:
     # -- called in threads
 
     def _greet(self, token: bytes) -> None:
-        """Each side proves that it has the secret."""
-        _wait_at_most(self._connection, HELLO_TIMEOUT_S)
+        """Exchange encrypted greetings, by which each side proves that it has the lane's secret."""
+        _set_timeout(self._connection, HELLO_TIMEOUT_S)
         if token:
             self._write(memoryview(token))
             self._send(Done())
         greeting = self._receive()
         if not isinstance(greeting, Done):
-            raise ConnectionError("it sends something else than a greeting")
+            raise ConnectionError("it sent something other than a greeting")
         if not token:
             self._send(Done())
-        _wait_at_most(self._connection, STREAM_STALL_S)
+        _set_timeout(self._connection, STREAM_STALL_S)
 
-    def _ask(self, request: Message, data: Buffer, timeout_s: float) -> Message:
+    def _send_request(self, request: Message, data: Buffer, timeout_s: float) -> Message:
         self._send(request, data)
         return self._reply(request, timeout_s)
 
@@ -187,24 +195,24 @@ class Lane:
         reply = self._reply(request, timeout_s)
         size = getattr(reply, "size", -1)
         if not 0 <= size <= size_max:
-            raise ConnectionError(f"{size} bytes were announced, at most {size_max} are wanted")
+            raise ConnectionError(f"the reply announces {size} bytes, but the limit is {size_max}")
         data = bytearray(size)
         self._fill(memoryview(data))
         return reply, data
 
     def _reply(self, request: Message, timeout_s: float) -> Message:
-        _wait_at_most(self._connection, timeout_s)
+        _set_timeout(self._connection, timeout_s)
         try:
             reply = self._receive()
         except BlockingIOError:
             self.drop()
             raise PeerTimeout(self.link.name, f"no answer within {timeout_s:g} s") from None
         finally:
-            _wait_at_most(self._connection, STREAM_STALL_S)
+            _set_timeout(self._connection, STREAM_STALL_S)
         if isinstance(reply, Failed):
             raise from_wire(reply.code, reply.text, reply.facts, node=self.link.name)
         if request.reply is None or not isinstance(reply, Message) or not isinstance(reply, request.reply):
-            raise ConnectionError(f"{type(reply).__name__} is no answer to {type(request).__name__}")
+            raise ConnectionError(f"{type(reply).__name__} is not a valid reply to {type(request).__name__}")
         return reply
 
     def _receive(self) -> msgspec.Struct:
@@ -231,10 +239,10 @@ class Lane:
         except SealBroken as error:
             raise ConnectionError(str(error)) from error
 
-    def _open(self, target: memoryview, there: int = 0) -> None:
-        """Receive the next record, of which `there` bytes have arrived already."""
+    def _open(self, target: memoryview, received: int = 0) -> None:
+        """Receive the next encrypted record and decrypt it into `target`. `received` bytes of it were already read."""
         record = self._record[: len(target) + OVERHEAD_BYTES]
-        self._read(record[there:])
+        self._read(record[received:])
         self._reader.open(record, target)
 
     def _write(self, data: memoryview) -> None:
@@ -249,10 +257,10 @@ class Lane:
             buffer = buffer[size:]
 
 
-def _prepare(connection: socket.socket) -> None:
-    """Let the system detect a dead connection, where it supports that."""
+def _configure_socket(connection: socket.socket) -> None:
+    """Configure a lane's socket: blocking mode, bulk priority, and TCP keepalive to detect a dead connection."""
     connection.setblocking(True)
-    if connection.family == socket.AF_UNIX:  # it leads to a relay
+    if connection.family == socket.AF_UNIX:  # a local socket pair that leads to a relay
         return
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
@@ -267,15 +275,18 @@ def _prepare(connection: socket.socket) -> None:
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-def _wait_at_most(connection: socket.socket, seconds: float) -> None:
-    """Set the timeout for progress. A system call then moves as many bytes as are available."""
+def _set_timeout(connection: socket.socket, seconds: float) -> None:
+    """Set the socket's send and receive timeouts.
+
+    They limit the time without progress: a system call that times out still transfers the bytes that were available.
+    """
     limit = struct.pack("ll", int(seconds), int(seconds % 1 * 1_000_000))
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, limit)
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, limit)
 
 
-async def _ended(running: asyncio.Future[Any]) -> None:
-    """Wait for the thread, even if this is cancelled repeatedly."""
+async def _wait_for_thread(running: asyncio.Future[Any]) -> None:
+    """Wait until the thread's future is done, ignoring any cancellation of the current task."""
     while not running.done():
         with contextlib.suppress(asyncio.CancelledError):
             await asyncio.wait([running])
@@ -284,17 +295,17 @@ async def _ended(running: asyncio.Future[Any]) -> None:
 
 
 _log = logging.getLogger(__name__)
-_PROTOCOL = 2  # the first version with lanes
+_PROTOCOL = 2  # the first protocol version with lanes
 
 
 class _Lanes:
-    """The lanes beside one link."""
+    """The pool's state for one link: its idle lanes, the number in use, and the requests waiting for a lane."""
 
     def __init__(self) -> None:
-        self.free: list[Lane] = []  # the last used one is taken first, so that surplus lanes become idle
+        self.free: list[Lane] = []  # used as a stack, so that surplus lanes stay idle and get closed
         self.lent = 0
         self.dialling = False
-        self.rests_until = 0.0  # no dialling before, after a failure
+        self.rests_until = 0.0  # after a failure, no lane is dialled before this time
         self.waiting: deque[asyncio.Future[Lane | None]] = deque()
 
     @property
@@ -303,7 +314,7 @@ class _Lanes:
         return len(self.free) + self.lent + self.dialling
 
     def hand(self, lane: Lane | None) -> bool:
-        """Give the lane to the first waiting request. False: there is none."""
+        """Give `lane` to the first waiting request; None makes it use the link. Returns False if none is waiting."""
         while self.waiting:
             future = self.waiting.popleft()
             if not future.done():
@@ -313,27 +324,30 @@ class _Lanes:
 
 
 class LanePool:
-    """The lanes that this node has dialled, to all peers.
+    """A pool of this node's outgoing lanes (connections for chunk data) to all peers.
 
-    Lanes are optional: if `take` returns None, the link carries the chunk.
+    Lanes are optional: if `acquire` returns None, the chunk is sent over the link.
     """
 
     def __init__(self, connect: Callable[[Link], Awaitable[socket.socket]]) -> None:
-        """`connect(link)` opens a connection to the listener at the other end of a link. PeerUnreachable."""
+        """`connect(link)` opens a socket to the listener of the link's peer, or raises PeerUnreachable."""
         self._connect = connect
         self._lanes: dict[Link, _Lanes] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._threads = ThreadPoolExecutor(LANES_MAX, "lane")
 
     async def take(self, link: Link) -> Lane | None:
-        """A lane beside this link for one request; call `give_back` afterwards. None: use the link."""
+        """Get a lane to the link's peer for one request, dialling or waiting if necessary. Call `release` afterwards.
+
+        Returns None if no lane is available, in which case the caller uses the link.
+        """
         if link.hello.protocol_max < _PROTOCOL or link.ended:
             return None
         lanes = self._lanes_of(link)
         while lanes.free:
             lane = lanes.free.pop()
             if not lane.lost:
-                return self._lend(lanes, lane)
+                return self._mark_in_use(lanes, lane)
             self._spawn(lane.close())
         if self._may_dial(lanes):
             self._begin_dialling(link, lanes)
@@ -342,26 +356,26 @@ class LanePool:
         future: asyncio.Future[Lane | None] = asyncio.get_running_loop().create_future()
         lanes.waiting.append(future)
         try:
-            # A lane to where the link was dialled will open, however busy the line is.
-            surely = lanes.lent or (link.dialled and link.via is None)
-            await asyncio.wait([future], timeout=None if surely else LANE_WAIT_S)
+            # If this node dialled the link directly, a lane to the same address will open too, even if slowly.
+            will_open = lanes.lent or (link.dialled and link.via is None)
+            await asyncio.wait([future], timeout=None if will_open else LANE_WAIT_S)
             return future.result() if future.done() else None
         except asyncio.CancelledError:
             if future.done() and not future.cancelled() and (given := future.result()) is not None:
-                self.give_back(given)  # it was assigned in the same turn of the loop
+                self.give_back(given)  # it was assigned in the same iteration of the event loop
             raise
         finally:
             future.cancel()
 
     def prepare(self, link: Link) -> None:
-        """A request will follow soon: open a lane if there is none, which takes three round trips."""
+        """Start opening a lane for an expected request if the link has none, since that takes three round trips."""
         if link.hello.protocol_max >= _PROTOCOL and not link.ended:
             lanes = self._lanes_of(link)
             if not lanes.open and self._may_dial(lanes):
                 self._begin_dialling(link, lanes)
 
     def give_back(self, lane: Lane) -> None:
-        """Return a lane after a request. It may be lost."""
+        """Return a lane to the pool after a request, or close it if it has failed."""
         lane.busy = False
         lanes = self._lanes.get(lane.link)
         if lanes is not None:
@@ -369,16 +383,16 @@ class LanePool:
             if not lane.lost:
                 self._add(lanes, lane)
                 return
-            self._send_away(lanes)
+            self._fail_waiters(lanes)
         self._spawn(lane.close())
 
     def rest(self, link: Link) -> None:
-        """A lane beside this link failed: dial no other one for a while."""
+        """Pause dialling new lanes for this link, after one has failed."""
         if link in self._lanes:
             self._lanes[link].rests_until = asyncio.get_running_loop().time() + LANE_REST_S
 
     async def close(self) -> None:
-        """Close all lanes. Waits for their threads."""
+        """Close all lanes, waiting for their threads to finish."""
         tasks = list(self._tasks)
         for task in tasks:
             task.cancel()
@@ -389,20 +403,20 @@ class LanePool:
         lanes = self._lanes.get(link)
         if lanes is None:
             lanes = self._lanes[link] = _Lanes()
-            self._spawn(self._see_out(link, lanes))
+            self._spawn(self._close_idle_lanes(link, lanes))
         return lanes
 
     def _begin_dialling(self, link: Link, lanes: _Lanes) -> None:
         lanes.dialling = True
         self._spawn(self._dial(link, lanes))
 
-    def _lend(self, lanes: _Lanes, lane: Lane) -> Lane:
+    def _mark_in_use(self, lanes: _Lanes, lane: Lane) -> Lane:
         lanes.lent += 1
         lane.busy = True
         return lane
 
     def _add(self, lanes: _Lanes, lane: Lane) -> None:
-        self._lend(lanes, lane)
+        self._mark_in_use(lanes, lane)
         if not lanes.hand(lane):
             lanes.lent -= 1
             lane.busy = False
@@ -425,26 +439,26 @@ class LanePool:
             lane = Lane(connection, link, self._threads, offered.secret, offered.token)
             await lane.open()
         except (DfsError, LaneLost) as error:
-            _log.info("%s: no lane: %s", link.name, error)
+            _log.info("%s: cannot open a data connection: %s", link.name, error)
             self.rest(link)
             if lane is not None:
                 await lane.close()
         else:
             if self._lanes.get(link) is lanes:
                 self._add(lanes, lane)
-            else:  # the link was closed meanwhile
+            else:  # the link was closed in the meantime
                 await lane.close()
         finally:
             lanes.dialling = False
-            self._send_away(lanes)
+            self._fail_waiters(lanes)
 
-    def _send_away(self, lanes: _Lanes) -> None:
-        """Stop requests from waiting if there is no lane."""
+    def _fail_waiters(self, lanes: _Lanes) -> None:
+        """If the link has no lane open or being dialled, make all waiting requests fall back to the link."""
         while not lanes.open and lanes.hand(None):
             pass
 
-    async def _see_out(self, link: Link, lanes: _Lanes) -> None:
-        """Close idle lanes, and all when their link is closed."""
+    async def _close_idle_lanes(self, link: Link, lanes: _Lanes) -> None:
+        """Periodically close the link's idle lanes, and close all its free lanes when the link closes."""
         ended = asyncio.ensure_future(link.wait_closed())
         try:
             while not ended.done():
@@ -468,22 +482,22 @@ class LanePool:
 
 
 class LaneExchange(Asked):
-    """A request over a lane, as its handler sees it.
+    """A request that arrived over a lane, as its handler sees it.
 
-    It has those methods of an `Exchange` that the handlers of chunks use: `read_into`, `respond`, and one `send` with
-    all data.
+    It implements the part of `Exchange` that chunk handlers use: `read_into`, `respond`, and a single `send` with all
+    the data.
     """
 
     def __init__(self, lane: Lane, request: msgspec.Struct) -> None:
         super().__init__(lane.link, request)
         self._lane = lane
         announced = request.size if isinstance(request, StoreChunk | StoreChunks) else 0
-        self._unread = min(max(0, announced), SEALED_BYTES_MAX)  # a larger announcement closes the lane
+        self._unread = min(max(0, announced), SEALED_BYTES_MAX)  # announcing a larger size gets the lane closed
         self._reply: Message | None = None
         self._over = False
 
     async def read_into(self, buffer: bytearray | memoryview) -> int:
-        """As on a link."""
+        """Fill `buffer` from the request's data. Returns the number of bytes, which is smaller only at the end."""
         part = memoryview(buffer).cast("B")[: self._unread]
         self._unread -= len(part)
         try:
@@ -493,15 +507,15 @@ class LaneExchange(Asked):
         return len(part)
 
     async def respond(self, message: Message) -> None:
-        """As on a link. The reply is sent with the data that follows, or when the handler has returned."""
+        """Set the reply. It is sent together with the data of `send`, or after the handler has returned."""
         if self._reply is not None:
-            raise LocalProtocolError("a request is answered once")
+            raise LocalProtocolError("a request can be answered only once")
         self._reply = message
 
     async def send(self, data: Buffer, *, last: bool = False) -> None:
-        """As on a link, but `data` must be everything."""
+        """Send the reply followed by all of its data. Must be called once, after `respond`, with `last` set."""
         if self._reply is None or self._over or not last:
-            raise LocalProtocolError("over a lane, all data is sent at once after the reply")
+            raise LocalProtocolError("over a lane, all data must be sent in one call after the reply")
         self._over = True
         try:
             await self._lane.send(self._reply, data)
@@ -509,17 +523,20 @@ class LaneExchange(Asked):
             raise PeerUnreachable(self.link.name, str(lost)) from lost
 
     def answered(self) -> None:
-        """The handler has returned; `settle` sends the reply."""
+        """Do nothing when the handler returns: on a lane, `complete` sends the reply."""
 
     def failed(self, error: DfsError) -> None:
-        """The handler has raised `error`."""
+        """Set the reply to the error that the handler raised."""
         self._reply = failure(error)
 
     async def settle(self) -> None:
-        """Discard data that the handler did not read, and send the reply. LaneLost."""
-        passed = memoryview(bytearray(min(self._unread, FRAME_BYTES_MAX)))
+        """Discard request data that the handler did not read, and send the reply unless it was already sent.
+
+        Raises LaneLost if the lane fails.
+        """
+        scratch = memoryview(bytearray(min(self._unread, FRAME_BYTES_MAX)))
         while self._unread:
-            part = passed[: self._unread]
+            part = scratch[: self._unread]
             await self._lane.read_into(part)
             self._unread -= len(part)
         if not self._over:
@@ -528,11 +545,11 @@ class LaneExchange(Asked):
 
 
 TOKEN_BYTES = SECRET_BYTES = 32
-_NOT_TLS = 0x80  # TLS starts with 0x16
+_NOT_TLS = 0x80  # set in a token's first byte, since a TLS handshake starts with 0x16
 
 
 class _Offer(NamedTuple):
-    """A lane that was offered and not dialled yet."""
+    """A lane that was offered to a peer, which must dial it before the time `due`."""
 
     link: Link
     secret: bytes
@@ -540,38 +557,44 @@ class _Offer(NamedTuple):
 
 
 class LaneServer:
-    """Offers lanes to peers and serves their requests."""
+    """The accepting side of lanes (connections for chunk data): issues tokens to peers and serves their requests."""
 
     def __init__(self, handler: Handler) -> None:
-        """`handler` answers all requests except AskLane."""
+        """`handler` handles all requests except AskLane."""
         self._handler = handler
         self._offers: dict[bytes, _Offer] = {}
         self._lanes: set[Lane] = set()
         self._threads = ThreadPoolExecutor(LANES_MAX, "lane-in")
 
     async def handle(self, exchange: Exchange) -> None:
-        """Answer a request from a link."""
+        """Handle a request from a link: reply to AskLane with an offer, and pass all others to the handler."""
         if isinstance(exchange.request, AskLane):
             await exchange.respond(self.offer(exchange.link))
         else:
             await self._handler(exchange)
 
     def offer(self, link: Link) -> LaneOffered:
-        """Offer a lane for a short time. NotAllowed: there are too many."""
+        """Issue a token and secret with which the link's peer can open one lane within a few seconds.
+
+        Raises NotAllowed if too many lanes are already open or offered.
+        """
         now = asyncio.get_running_loop().time()
         self._offers = {
             token: offer for token, offer in self._offers.items() if offer.due > now and not offer.link.ended
         }
-        promised = [*(offer.link for offer in self._offers.values()), *(lane.link for lane in self._lanes)]
-        if len(promised) >= LANES_MAX or promised.count(link) >= LANES_PER_LINK:
-            raise NotAllowed("there are too many lanes")
+        reserved = [*(offer.link for offer in self._offers.values()), *(lane.link for lane in self._lanes)]
+        if len(reserved) >= LANES_MAX or reserved.count(link) >= LANES_PER_LINK:
+            raise NotAllowed("too many data connections are open")
         token = bytes([_NOT_TLS | secrets.randbits(7)]) + secrets.token_bytes(TOKEN_BYTES - 1)
         secret = secrets.token_bytes(SECRET_BYTES)
         self._offers[token] = _Offer(link, secret, now + HELLO_TIMEOUT_S)
         return LaneOffered(token, secret)
 
     async def take(self, accepted: socket.socket) -> bool:
-        """Serve a lane until its end, and close it. False: the connection is not a lane, and nothing was read."""
+        """If the accepted connection starts with a valid lane token, serve it until it ends, close it and return True.
+
+        Otherwise return False without consuming any of its bytes.
+        """
         if not self._offers:
             return False
         with contextlib.suppress(TimeoutError):
@@ -592,7 +615,7 @@ class LaneServer:
             while True:
                 await self._serve(lane, await lane.request())
         except LaneLost as lost:
-            _log.debug("%s: a lane has ended: %s", lane.link.name, lost)
+            _log.debug("%s: a data connection has ended: %s", lane.link.name, lost)
         finally:
             self._lanes.discard(lane)
             await lane.close()
@@ -612,5 +635,5 @@ class LaneServer:
         lane.busy = False
 
     def close(self) -> None:
-        """Release the threads. The lanes end with the listener's connections."""
+        """Shut down the thread pool. The lanes themselves are closed with the listener's connections."""
         self._threads.shutdown(wait=False)

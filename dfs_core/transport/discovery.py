@@ -1,8 +1,9 @@
-"""Discovery of nodes on the local network by multicast DNS (RFC 6762, 6763; the zeroconf library).
+"""Discover nodes on the local network with multicast DNS (RFC 6762, 6763), using the zeroconf library.
 
-Each node announces a service `_dfs._tcp` with its addresses, its port and two tags, which are hashes of the cluster's
-id and the node's id. Those who know the ids recognise them; others learn only that there is a dfs node. Announced
-addresses are tried like any others, and the node's key is checked. Only IPv4 is supported; otherwise use `--bootstrap`.
+Each node announces a service `_dfs._tcp` with its addresses, its port and two tags, which are hashes of the cluster id
+and the node id. A listener that knows the ids can recognise the tags; others learn only that there is a dfs node.
+Announced addresses are dialled like any others, and the node's key is verified. Only IPv4 is supported; otherwise use
+`--bootstrap`.
 
 The library is imported only when it is needed, since that takes a tenth of a second.
 """
@@ -30,24 +31,24 @@ _log = logging.getLogger(__name__)
 SERVICE = "_dfs._tcp.local."
 TAG_BYTES = 8
 ASK_TIMEOUT_MS = 3000  # for resolving an announced name
-ASKING_MAX = 64  # names resolved at once
+ASKING_MAX = 64  # names resolved concurrently
 _CLUSTER_TAG = "dfs v1 mdns tag of a cluster"
 _NODE_TAG = "dfs v1 mdns tag of a node"
 
 
 def cluster_tag(cluster: ClusterId) -> str:
-    """The tag of a cluster in announcements."""
+    """Return the hash that identifies a cluster in mDNS announcements without revealing its id."""
     return blake3(cluster.digest, derive_key_context=_CLUSTER_TAG).digest(TAG_BYTES).hex()
 
 
 def node_tag(node: NodeId) -> str:
-    """The tag of a node in announcements."""
+    """Return the hash that identifies a node in mDNS announcements without revealing its id."""
     return blake3(node.digest, derive_key_context=_NODE_TAG).digest(TAG_BYTES).hex()
 
 
 @dataclass(frozen=True, slots=True)
 class Announcement:
-    """The announcement of a node. `addresses` are IPv4 HOST:PORT with the same port."""
+    """A node's mDNS announcement: its cluster tag, its node tag, and IPv4 HOST:PORT addresses that share one port."""
 
     cluster: str
     node: str
@@ -55,7 +56,7 @@ class Announcement:
 
 
 def interfaces_of(listen: str) -> tuple[str, ...]:
-    """The IPv4 addresses on which a node with this listening address announces itself; empty: all."""
+    """Return the IPv4 interface addresses on which to announce a node that listens on `listen`. Empty means all."""
     host = split_host_port(f"{listen.rpartition(':')[0]}:1")[0]
     try:
         address = ipaddress.ip_address(host)
@@ -65,17 +66,20 @@ def interfaces_of(listen: str) -> tuple[str, ...]:
 
 
 class Discovery:
-    """Receives announcements and sends this node's own. Call `start` once and `close` at the end."""
+    """Receives the mDNS announcements of dfs nodes, and publishes this node's. Call `start` once, and `close` later."""
 
     def __init__(self, heard: Callable[[Announcement], None], *, interfaces: Sequence[str] = ()) -> None:
-        """`heard` is called in the loop for each new or changed announcement, including this node's own."""
-        self._heard, self._interfaces = heard, list(interfaces)
+        """`on_announcement` is called on the event loop for each new or changed announcement, including this node's."""
+        self._on_announcement, self._interfaces = heard, list(interfaces)
         self._zeroconf: AsyncZeroconf | None = None
         self._browser: AsyncServiceBrowser | None = None
-        self._asking: set[asyncio.Task[None]] = set()
+        self._resolving: set[asyncio.Task[None]] = set()
 
     async def start(self, own: Announcement | None = None) -> bool:
-        """Listen, and announce `own`. False: this machine has no multicast, and only discovery is missing."""
+        """Start listening for announcements, and publish `own` if given.
+
+        Returns False if multicast is unavailable; the node then simply works without discovery.
+        """
         await asyncio.to_thread(importlib.import_module, "zeroconf.asyncio")  # slow
         from zeroconf import Error, InterfaceChoice, IPVersion
         from zeroconf.asyncio import AsyncServiceBrowser, AsyncZeroconf
@@ -88,7 +92,7 @@ class Discovery:
             if own is not None:
                 await self._announce(own)
         except (OSError, Error) as error:
-            _log.warning("no discovery on the local network: %s", error)
+            _log.warning("cannot discover nodes on the local network: %s", error)
             await self.close()
             return False
         return True
@@ -97,23 +101,23 @@ class Discovery:
         from zeroconf.asyncio import AsyncServiceInfo
 
         assert self._zeroconf is not None
-        places = [split_host_port(address) for address in own.addresses]
+        endpoints = [split_host_port(address) for address in own.addresses]
         info = AsyncServiceInfo(
             SERVICE,
             f"{own.cluster}-{own.node}.{SERVICE}",
-            port=places[0][1],
-            parsed_addresses=[host for host, _ in places],
+            port=endpoints[0][1],
+            parsed_addresses=[host for host, _ in endpoints],
             properties={"c": own.cluster, "n": own.node},
             server=f"dfs-{own.node}.local.",
         )
-        # A restarted node announces the same name again, which no other node can have.
+        # Skip the check for name conflicts: only this node can have the name, and it reuses it after a restart.
         await self._zeroconf.async_register_service(info, cooperating_responders=True)
 
     async def close(self) -> None:
-        """End the announcement and stop. Idempotent."""
-        for task in self._asking:
+        """Withdraw this node's announcement and stop listening. Idempotent."""
+        for task in self._resolving:
             task.cancel()
-        await asyncio.gather(*self._asking, return_exceptions=True)
+        await asyncio.gather(*self._resolving, return_exceptions=True)
         browser, zeroconf = self._browser, self._zeroconf
         self._browser = self._zeroconf = None
         if browser is not None:
@@ -122,14 +126,14 @@ class Discovery:
             await zeroconf.async_close()
 
     def _changed(self, zeroconf: Any, service_type: str, name: str, state_change: Any) -> None:
-        """Called by the library in the loop when an announcement appeared, changed or ended."""
-        if state_change.name == "Removed" or self._zeroconf is None or len(self._asking) >= ASKING_MAX:
+        """Resolve a new or changed announcement in the background. zeroconf calls this on the event loop."""
+        if state_change.name == "Removed" or self._zeroconf is None or len(self._resolving) >= ASKING_MAX:
             return
-        task = asyncio.get_running_loop().create_task(self._ask(name), name="mdns")
-        self._asking.add(task)
-        task.add_done_callback(self._asking.discard)
+        task = asyncio.get_running_loop().create_task(self._resolve(name), name="mdns")
+        self._resolving.add(task)
+        task.add_done_callback(self._resolving.discard)
 
-    async def _ask(self, name: str) -> None:
+    async def _resolve(self, name: str) -> None:
         from zeroconf import Error
         from zeroconf.asyncio import AsyncServiceInfo
 
@@ -144,13 +148,13 @@ class Discovery:
             _log.debug("%s: %s", name, error)
             return
         if found is not None:
-            self._heard(found)
+            self._on_announcement(found)
 
 
 def announcement_of(
     properties: dict[bytes, bytes | None], addresses: Sequence[str], port: int | None
 ) -> Announcement | None:
-    """Parse an announcement. None: it is invalid. At most ADDRESSES_MAX IPv4 addresses are used."""
+    """Parse an mDNS record, keeping at most ADDRESSES_MAX IPv4 addresses. Returns None if it is invalid."""
     tags = [(properties.get(name) or b"").decode("ascii", "replace") for name in (b"c", b"n")]
     if not all(len(tag) == 2 * TAG_BYTES and set(tag) <= set("0123456789abcdef") for tag in tags):
         return None
@@ -161,15 +165,15 @@ def announcement_of(
 
 
 async def find_node(node: NodeId, *, interfaces: Sequence[str] = (), timeout_s: float) -> tuple[str, ...]:
-    """The addresses that `node` announces; empty: there was no announcement in time."""
+    """Return the addresses that `node` announces over mDNS, or an empty tuple if none arrive within `timeout_s`."""
     wanted = node_tag(node)
     found: asyncio.Future[tuple[str, ...]] = asyncio.get_running_loop().create_future()
 
-    def heard(announcement: Announcement) -> None:
+    def on_announcement(announcement: Announcement) -> None:
         if announcement.node == wanted and not found.done():
             found.set_result(announcement.addresses)
 
-    discovery = Discovery(heard, interfaces=interfaces)
+    discovery = Discovery(on_announcement, interfaces=interfaces)
     try:
         if not await discovery.start():
             return ()

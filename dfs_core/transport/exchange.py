@@ -1,8 +1,8 @@
-"""Requests on a link, as the requester and the handler see them.
+"""Exchanges: one request on a link with everything that belongs to it, as the requester and the handler see it.
 
-A request, its reply, its interim messages and up to two byte streams share one id. The upload goes from the requester
-to the responder, the download the other way. With the responder's last frame the exchange ends on both sides, even if
-the upload was not read completely.
+A request, its reply, its interim messages and up to two byte streams share one id. One stream goes from the requester
+to the responder, the other in the opposite direction. The responder's last frame ends the exchange on both sides, even
+if the requester's stream was not read completely.
 """
 
 from __future__ import annotations
@@ -29,27 +29,26 @@ Buffer = bytes | bytearray | memoryview
 
 
 class Signal:
-    """Wakes all waiting tasks, which then check their condition again."""
+    """A minimal condition variable: `wake` resumes all waiting tasks, which must then recheck their condition."""
 
     def __init__(self) -> None:
         self._waiting: list[asyncio.Future[None]] = []
 
     def wake(self) -> None:
-        """Wake all waiting tasks."""
         waiting, self._waiting = self._waiting, []
         for future in waiting:
             if not future.done():
                 future.set_result(None)
 
     async def wait(self) -> None:
-        """Wait for the next `wake`."""
+        """Wait until the next call of `wake`."""
         future = asyncio.get_running_loop().create_future()
         self._waiting.append(future)
         await future
 
 
 class Asked:
-    """What every request has, whether it came over a link or a lane."""
+    """The attributes that every exchange has, whether its request came over a link or over a lane."""
 
     def __init__(self, link: Link, request: msgspec.Struct) -> None:
         self.link = link
@@ -58,22 +57,23 @@ class Asked:
 
 
 class Exchange(Asked):
-    """One request. The requester gets it from `Link.open`, the responder's handler as its argument.
+    """One request with its reply and byte streams.
 
-    If the other side gives up or the link is lost, `cancelled` is set, all calls raise its error or PeerUnreachable,
-    and the handler's task is cancelled. A handler shields what it must finish. Leaving `async with` early resets the
-    exchange.
+    The requester gets it from `Link.open`, and the responder's handler receives it as its argument. If the other side
+    resets the exchange or the link is lost, `cancelled` is set, all calls raise that side's error or PeerUnreachable,
+    and the handler's task is cancelled. A handler must therefore shield any work that has to finish. Leaving `async
+    with` early resets the exchange.
     """
 
     def __init__(self, link: Link, wire: OpenExchange, request: msgspec.Struct) -> None:
-        """Created by the link. `wire` is the connection's exchange."""
+        """Wrap `wire`, the exchange's state in the protocol layer. Only `Link` and `Responder` create exchanges."""
         super().__init__(link, request)
         self._open = wire
         self._error: DfsError | None = None
         self._reply: msgspec.Struct | None = None
         self._unsent_reply: Message | None = None
         self._interims: deque[tuple[msgspec.Struct, int]] = deque()
-        self._reading, self._writing, self._telling = Signal(), Signal(), Signal()
+        self._reading, self._writing, self._receiving = Signal(), Signal(), Signal()
         wire.owner = self
 
     async def __aenter__(self) -> Self:
@@ -82,15 +82,15 @@ class Exchange(Asked):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        self._give_up(error if isinstance(error, DfsError) else Cancelled("no longer wanted"))
+        self._abort(error if isinstance(error, DfsError) else Cancelled("the request was cancelled"))
 
     # -- streams
 
     async def send(self, data: Buffer, *, last: bool = False) -> None:
-        """Send data in order, waiting for credit. `last` also ends the stream.
+        """Send data on this side's stream, waiting for flow control credit. If `last` is set, also end the stream.
 
-        `data` is not copied and must not change until this returns. If the responder has answered already, the
-        requester's data is discarded and this returns at once; `reply` returns the answer.
+        `data` is not copied and must not change until this returns. If the responder has already finished, the
+        requester's data is discarded and this returns immediately; `reply` then returns the response.
         """
         self._check()
         self._flush_reply(last=False)
@@ -101,29 +101,29 @@ class Exchange(Asked):
         self.link.wire.pump()
         try:
             while outgoing.pending:
-                await self._while_moving(self._writing, lambda: outgoing.left)
+                await self._wait_with_progress(self._writing, lambda: outgoing.left)
         except BaseException:
-            # A part of the data may be sent, and the caller will reuse its memory: the stream cannot continue.
-            self._give_up(Cancelled("sending was cancelled"))
+            # Part of the data may have been sent, and the caller will reuse its buffer, so the stream cannot continue.
+            self._abort(Cancelled("sending was cancelled"))
             raise
         self._check()
 
     async def finish(self) -> None:
-        """End the stream of this side. This happens automatically when a handler returns."""
+        """End this side's stream. This happens automatically when a handler returns."""
         self._check()
         self._end_stream()
 
     async def reset(self, error: DfsError) -> None:
-        """Give up: all calls of the other side raise `error`. Does nothing if the exchange has ended."""
-        self._give_up(error)
+        """Abort the exchange, so that all calls on the other side raise `error`. Does nothing if it has ended."""
+        self._abort(error)
 
     def narrow(self, window: int) -> None:
-        """Use smaller buffers for both streams. Call it on both sides before data is sent."""
+        """Limit the flow control window of both streams to `window` bytes. Both sides must call it before sending."""
         self._open.incoming.narrow(window)
         self._open.outgoing.narrow(window)
 
     async def read(self, size_max: int) -> bytes:
-        """1 to `size_max` bytes of the other side's stream, or b"" at its end."""
+        """Read 1 to `size_max` bytes from the other side's stream. Returns b"" at the end of the stream."""
         incoming = self._open.incoming
         while not incoming.readable:
             self._check()
@@ -147,7 +147,7 @@ class Exchange(Asked):
             self._consumed()
             while not incoming.filled:
                 self._check()
-                await self._while_moving(self._reading, lambda: incoming.filled_bytes)
+                await self._wait_with_progress(self._reading, lambda: incoming.filled_bytes)
         finally:
             filled = incoming.withdraw()
         return filled
@@ -155,7 +155,10 @@ class Exchange(Asked):
     # -- requester
 
     async def reply(self, *, timeout_s: float) -> Message:
-        """The reply; repeated calls return the same. A `Failed` reply raises its error. PeerTimeout."""
+        """Wait for the reply and return it; repeated calls return the same reply.
+
+        Raises the peer's error if the reply is `Failed`, and PeerTimeout if no reply arrives within `timeout_s`.
+        """
         try:
             async with awake(timeout_s):
                 return await self.replied()
@@ -163,22 +166,22 @@ class Exchange(Asked):
             raise PeerTimeout(self.link.name, f"no answer within {timeout_s:g} s") from None
 
     async def replied(self) -> Message:
-        """As `reply`, without a timeout."""
+        """Wait for the reply without a timeout and return it. Raises the peer's error if the reply is `Failed`."""
         while self._reply is None:
             self._check()
-            await self._telling.wait()
+            await self._receiving.wait()
         reply = self._reply
         if isinstance(reply, Failed):
             raise from_wire(reply.code, reply.text, reply.facts, node=self.link.name)
         expected: type[msgspec.Struct] | None = getattr(self.request, "reply", None)
         if not isinstance(reply, Message) or (expected is not None and not isinstance(reply, expected)):
-            raise RemoteProtocolError(f"{type(reply).__name__} is no answer to {type(self.request).__name__}")
+            raise RemoteProtocolError(f"{type(reply).__name__} is not a valid reply to {type(self.request).__name__}")
         return reply
 
     async def interim(self) -> Message | None:
-        """The next interim message, such as an event; None when the exchange has ended.
+        """Return the next interim message, such as an event, or None once the exchange has ended.
 
-        After the last message, raises the responder's error, if any.
+        If the responder failed, its error is raised after the last message.
         """
         while not self._interims:
             self._check()
@@ -186,28 +189,28 @@ class Exchange(Asked):
                 if isinstance(self._reply, Failed):
                     await self.replied()
                 return None
-            await self._telling.wait()
+            await self._receiving.wait()
         message, size = self._interims.popleft()
         self._open.incoming.message_read(size)
         self._consumed()
         if not isinstance(message, Message):
-            raise RemoteProtocolError(f"{type(message).__name__} is no event")
+            raise RemoteProtocolError(f"{type(message).__name__} is not a valid event")
         return message
 
     # -- responder
 
     async def respond(self, message: Message) -> None:
-        """Send the reply, once. Data may follow with `send` and `finish`."""
+        """Send the reply, which is allowed only once. Data may follow with `send` and `finish`."""
         self._check()
         if self._unsent_reply is not None or self._open.replied:
-            raise LocalProtocolError("a request is answered once")
+            raise LocalProtocolError("a request can be answered only once")
         await self.link.room()
-        # Sent in the next turn of the loop: if the handler has returned by then, one frame also ends the exchange.
+        # Send it in the next loop iteration: if the handler has returned by then, one frame also ends the exchange.
         self._unsent_reply = message
         asyncio.get_running_loop().call_soon(self._flush_reply)
 
     async def event(self, message: Message) -> None:
-        """Send an interim message. Waits while the requester reads too slowly."""
+        """Send an interim message, waiting for flow control credit if the requester reads too slowly."""
         self._check()
         await self.link.room()
         while not self.link.connection.send_interim(self._open, message):
@@ -218,46 +221,46 @@ class Exchange(Asked):
     # -- called by the link
 
     def heard(self, reply: msgspec.Struct) -> None:
-        """The reply arrived."""
+        """Store the reply that arrived, and wake the tasks waiting for it."""
         self._reply = reply
-        self._telling.wake()
+        self._receiving.wake()
 
     def heard_interim(self, message: msgspec.Struct, size: int) -> None:
-        """An interim message arrived."""
+        """Queue an interim message that arrived. Reading it returns `size` bytes of flow control credit."""
         self._interims.append((message, size))
-        self._telling.wake()
+        self._receiving.wake()
 
     def may_read(self) -> None:
-        """The incoming stream has data or has ended."""
+        """Wake the reader, because the incoming stream has data or has ended."""
         self._reading.wake()
 
     def may_write(self) -> None:
-        """The outgoing stream was sent or got credit."""
+        """Wake the writer, because its data was sent or more flow control credit arrived."""
         self._writing.wake()
 
     def lost(self, error: DfsError) -> None:
-        """The other side gave up, or the link was lost."""
+        """Fail the exchange with `error`, because the other side reset it or the link was lost."""
         if self._error is None:
             self._error = error
         self.cancelled.set()
         self.over()
 
     def over(self) -> None:
-        """The exchange has ended."""
-        for signal in (self._reading, self._writing, self._telling):
+        """Wake all waiting tasks, because the exchange has ended."""
+        for signal in (self._reading, self._writing, self._receiving):
             signal.wake()
 
     def answered(self) -> None:
-        """The handler has returned: send what it did not."""
+        """Finish the exchange after its handler returned: reply with `Done` if it sent no reply, and end the stream."""
         if not self._open.over:
             if self._unsent_reply is None and not self._open.replied:
                 self._unsent_reply = Done()
             self._end_stream()
 
     def failed(self, error: DfsError) -> None:
-        """The handler has raised `error`."""
+        """Send the error that the handler raised to the requester: as the reply, or as a reset after a reply."""
         if self._open.replied:
-            self._give_up(error)
+            self._abort(error)
             return
         self._unsent_reply = failure(error)
         self._flush_reply(last=True)
@@ -269,14 +272,14 @@ class Exchange(Asked):
         if self._error is not None:
             raise self._error
 
-    async def _while_moving(self, signal: Signal, moved: Callable[[], int]) -> None:
-        """Wait for `signal` while `moved()` changes. PeerTimeout: there is no progress."""
+    async def _wait_with_progress(self, signal: Signal, progress: Callable[[], int]) -> None:
+        """Wait for `signal` as long as the counter `progress()` keeps changing. Raises PeerTimeout if it stalls."""
         while True:
-            before = moved()
+            before = progress()
             try:
                 await self.link.in_time(signal.wait())
             except PeerTimeout:
-                if moved() == before:
+                if progress() == before:
                     raise
             else:
                 return
@@ -296,7 +299,7 @@ class Exchange(Asked):
             reply, self._unsent_reply = self._unsent_reply, None
             self.link.send_reply(self._open, reply, last=last)
 
-    def _give_up(self, error: DfsError) -> None:
+    def _abort(self, error: DfsError) -> None:
         if not self._open.over:
             self._unsent_reply = None
             self.link.connection.send_reset(self._open, failure(error))
@@ -309,7 +312,7 @@ Handler = Callable[[Exchange], Awaitable[None]]
 
 
 def failure(error: DfsError) -> Failed:
-    """The message that carries an error."""
+    """Convert an error into the `Failed` message that carries it over the wire."""
     return Failed(error.code, str(error), error.facts())
 
 
@@ -317,36 +320,36 @@ _log = logging.getLogger(__name__)
 
 
 class Responder:
-    """Runs the handler for each request of the other side, in a task that ends with the link.
+    """Runs the handler for each incoming request on a link, in a task that is cancelled when the link closes.
 
-    This is the only place that checks whether a role may send a message. Refusals are answered, and logged once for
-    each type of message, so that a stranger cannot fill the log.
+    This is the only place on a link that checks whether the peer's role may send a message. A rejected request gets an
+    error reply. Rejections are logged only once per message type, so that an unauthenticated peer cannot fill the log.
     """
 
     def __init__(self, link: Link, handler: Handler | None) -> None:
-        """`handler` None: this side accepts no requests."""
+        """If `handler` is None, all incoming requests are rejected."""
         self._link, self._handler = link, handler
         self._tasks: dict[Exchange, asyncio.Task[None]] = {}
         self._refused: set[type[msgspec.Struct]] = set()
 
     def admits(self, message: msgspec.Struct) -> bool:
-        """Whether the other side may send this one-way message."""
+        """Return whether the peer's role may send this one-way message, and log a rejection."""
         reason = _refusal(self._link.role, message)
         if reason:
             self._log_refusal(message, reason)
         return not reason
 
-    def take(self, asked: OpenExchange, message: msgspec.Struct) -> Exchange | None:
-        """Start the handler. Returns its exchange, or None if the request was refused."""
+    def take(self, opened: OpenExchange, message: msgspec.Struct) -> Exchange | None:
+        """Start the handler for an incoming request. Returns its exchange, or None if the request was rejected."""
         reason = "this side accepts no requests" if self._handler is None else _refusal(self._link.role, message)
         if reason or self._handler is None:
             self._log_refusal(message, reason)
-            self._link.send_reply(asked, Failed("not_allowed", reason), last=True)
+            self._link.send_reply(opened, Failed("not_allowed", reason), last=True)
             return None
         if len(self._tasks) >= 2 * self._link.connection.ours.requests_max:
             self._link.drop("it cancels requests faster than they can be stopped")
             return None
-        exchange = Exchange(self._link, asked, message)
+        exchange = Exchange(self._link, opened, message)
         task = asyncio.get_running_loop().create_task(answer(exchange, self._handler))
         self._tasks[exchange] = task
         task.add_done_callback(lambda _: self._tasks.pop(exchange, None))
@@ -359,7 +362,7 @@ class Responder:
             task.cancel()
 
     async def wait_idle(self) -> None:
-        """Wait until all handlers have ended."""
+        """Wait until all running handlers have finished."""
         while self._tasks:
             await asyncio.wait(list(self._tasks.values()))
 
@@ -370,7 +373,7 @@ class Responder:
 
 
 async def answer(exchange: Exchange, handler: Handler) -> None:
-    """Run the handler and report the result to the exchange."""
+    """Run the handler for a request, then finish the exchange with its result or its error."""
     try:
         await handler(exchange)
         exchange.answered()
@@ -379,7 +382,7 @@ async def answer(exchange: Exchange, handler: Handler) -> None:
     except asyncio.CancelledError:
         exchange.failed(Cancelled("the request was stopped"))
         raise
-    except Exception:  # noqa: BLE001 - after a bug in a handler, the requester must still get an answer
+    except Exception:  # noqa: BLE001 - the requester must get a reply even if the handler has a bug
         _log.exception("%s: %s failed", exchange.link.address, type(exchange.request).__name__)
         exchange.failed(DfsError("an internal error; the node's log has the details"))
 

@@ -1,14 +1,14 @@
-"""Passing an open file from a client to the node behind a control socket, which then reads or writes it directly.
+"""Pass a file descriptor from a client to a local node, so that the node reads or writes the file directly.
 
-asyncio's transports discard file descriptors, so each has a connection of its own:
+asyncio's transports discard file descriptors, so each one is passed on a separate connection to the control socket:
 
     client ── MARK and the descriptor ──► node     no HELLO begins like this
     client ◄── the file's token ────────── node     a request with this token uses the file
     client ── end of the stream ────────► node     a file that no request has used is closed
     client ◄── end of the stream ───────── node     the node has closed the file
 
-If the node cannot use the file, it closes the connection without a token, and the data is sent over the link. The
-client opened the file, so the node needs no permission of its own.
+If the node cannot use the file, it closes the connection without sending a token, and the data is sent over the link
+instead. Since the client opened the file, the node needs no permission to access it.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ if TYPE_CHECKING:
     from dfs_core.transport.link import Link
 
 MARK = b"dfs-file"  # the first byte of a HELLO is 0
-_AREA_MARK = b"dfs-area"  # older clients lend memory, too, and send the bytes over the link if the node takes none
+_AREA_MARK = b"dfs-area"  # older clients also offer shared memory; if it is declined, they use the link
 TOKEN_BYTES = 16
-PLACE_BYTES = 8  # of a position in the file, which follows the token
-THE_FILE = "the file"  # its name in errors, since only the client knows the path
-_PROTOCOL = 2  # the first version in which nodes accept files
-_DESCRIPTORS_MOST = 253  # the most in one message: unexpected ones must be closed
+PLACE_BYTES = 8  # size of the file offset that follows the token
+THE_FILE = "the file"  # placeholder in error messages, since only the client knows the path
+_PROTOCOL = 2  # the first protocol version in which nodes accept descriptors
+_DESCRIPTORS_MAX = 253  # the kernel's limit per message; unexpected ones must be received to be closed
 LET_GO_S = 2.0  # time for the node to finish a read or write
 
 
@@ -47,7 +47,7 @@ LET_GO_S = 2.0  # time for the node to finish a read or write
 
 
 def may_lend(link: Link) -> bool:
-    """Whether the other side is a node on this machine that accepts files."""
+    """Return whether the link leads to a node on this machine that accepts file descriptors."""
     return link.role == "local" and link.hello.protocol_max >= _PROTOCOL and hasattr(os, "preadv")
 
 
@@ -55,10 +55,11 @@ def may_lend(link: Link) -> bool:
 async def lent(
     link: Link, descriptor: int, path: Path, kept: Callable[[], None] = lambda: None
 ) -> AsyncIterator[bytes]:
-    """Let the node at the other end of `link` use the open file at `path`. Yields its token; empty: the node cannot use
-    it.
+    """Pass the open file `descriptor` to the node at the other end of `link`, for the duration of the block.
 
-    Afterwards the node has closed the file. If it hangs, `kept` is called, in a thread.
+    Yields the token by which requests refer to the file, or b"" if the node cannot use it. `path` is used in error
+    messages. On exit this waits until the node has closed the file; if the node does not do so in time,
+    `on_not_released` is called in a thread.
     """
     if not may_lend(link):
         yield b""
@@ -86,7 +87,7 @@ async def lent(
                         await loop.sock_recv(connection, 1)
                 except TimeoutError:
                     await asyncio.to_thread(kept)
-                except OSError:  # the node has ended
+                except OSError:  # the node has exited
                     pass
 
 
@@ -94,7 +95,7 @@ async def lent(
 
 
 async def is_lending(connection: socket.socket) -> bool:
-    """Whether this connection passes a file instead of being a link.
+    """Return whether a new connection to the control socket passes a file descriptor instead of opening a link.
 
     Waits for the first bytes, without consuming them.
     """
@@ -102,12 +103,15 @@ async def is_lending(connection: socket.socket) -> bool:
         async with awake(HELLO_TIMEOUT_S):
             await readable(connection)
         return connection.recv(len(MARK), socket.MSG_PEEK) in (MARK, _AREA_MARK)
-    except OSError:  # no bytes in time, or the connection is lost: the link reports it
+    except OSError:  # timed out or disconnected: treat it as a link, which reports the error
         return False
 
 
 class PassedFile:
-    """An open file of a client. `read_into` and `write` block: call them in a thread, one at a time."""
+    """A file that a client has opened and passed to this node.
+
+    `read_into` and `write` do blocking I/O: call them in a thread, one at a time.
+    """
 
     def __init__(self, descriptor: int) -> None:
         self.released = asyncio.Event()
@@ -115,18 +119,18 @@ class PassedFile:
         self._lock = threading.Lock()  # after a cancellation, the thread may still use the file
 
     def check(self) -> None:
-        """FileUnusable: it is not a regular file, or this process cannot use it."""
+        """Raise FileUnusable unless this is a regular file that this process can read (and write, if opened for it)."""
         with self._in_use() as descriptor:
             if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-                raise OSError("is no regular file")
+                raise OSError("is not a regular file")
             os.preadv(descriptor, [bytearray(1)], 0)
             if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDWR:
                 os.pwrite(descriptor, b"", 0)
 
     def read_into(self, buffer: memoryview, at: int) -> int:
-        """Fill `buffer` from offset `at`. Returns the number of bytes, which is smaller only at the end.
+        """Fill `buffer` from offset `at`. Returns the number of bytes, which is smaller only at the end of the file.
 
-        FileUnusable.
+        Raises FileUnusable if reading fails.
         """
         count = 0
         with self._in_use() as descriptor:
@@ -135,15 +139,18 @@ class PassedFile:
         return count
 
     def write(self, data: memoryview, at: int) -> None:
-        """Write `data` at the end of the file, at offset `at`. Blocks of zeros become holes. FileUnusable: no space."""
+        """Write `data` at offset `at`, which must be the end of the file. Blocks of zeros become holes.
+
+        Raises FileUnusable if writing fails, for example on a full disk.
+        """
         with self._in_use() as descriptor:
             for part, zeros in split_zero_blocks(data, at):
                 at += len(part)
-                if not (zeros and _reach(descriptor, at)):
+                if not (zeros and _extend(descriptor, at)):
                     _write(descriptor, part, at - len(part))
 
     def close(self) -> None:
-        """Close the file once no thread uses it; then `released` is set. Idempotent."""
+        """Close the file as soon as no thread is using it, then set `released`. Idempotent."""
         if self._lock.acquire(blocking=False):
             self._lock.release()
             self._close()
@@ -168,25 +175,28 @@ class PassedFile:
 
 
 class PassedFiles:
-    """Files from clients that no request has used yet."""
+    """A registry, by token, of the files that clients have passed to this node and that no request has claimed yet."""
 
     def __init__(self) -> None:
         self._waiting: dict[bytes, PassedFile] = {}
 
     def take(self, token: bytes) -> PassedFile:
-        """The file with this token, once. The caller closes it. InvalidInput: there is none."""
+        """Remove and return the file with this token; the caller must close it.
+
+        Raises InvalidInput if the token is unknown or was already used.
+        """
         file = self._waiting.pop(token, None)
         if file is None:
             raise InvalidInput("there is no open file with this token")
         return file
 
     async def receive(self, connection: socket.socket) -> None:
-        """Receive the file of this connection. Returns after this node has closed it."""
-        descriptor = _received(connection)
+        """Receive a file descriptor on `connection` and reply with its token. Returns once the file has been closed."""
+        descriptor = _receive_descriptor(connection)
         if descriptor < 0:
             return
         file = PassedFile(descriptor)
-        import secrets  # clients need no tokens
+        import secrets  # imported late: clients never create tokens
 
         loop = asyncio.get_running_loop()
         token = secrets.token_bytes(TOKEN_BYTES)
@@ -197,18 +207,21 @@ class PassedFiles:
                 await loop.sock_sendall(connection, token)
                 await loop.sock_recv(connection, 1)
         except (OSError, FileUnusable):
-            pass  # the client is gone, or sends the data over the link
+            pass  # the client has disconnected, or will send the data over the link
         finally:
             if self._waiting.pop(token, None) is not None:
                 file.close()
         await file.released.wait()
 
 
-def _received(connection: socket.socket) -> int:
-    """The received file. -1: there was none, or something else, which is closed."""
+def _receive_descriptor(connection: socket.socket) -> int:
+    """Receive one file descriptor from the connection.
+
+    Returns -1 if none arrived or the message was unexpected; any descriptors that came with it are closed.
+    """
     mark, descriptors = b"", list[int]()
     with contextlib.suppress(OSError):
-        mark, descriptors, _, _ = socket.recv_fds(connection, len(MARK), _DESCRIPTORS_MOST)
+        mark, descriptors, _, _ = socket.recv_fds(connection, len(MARK), _DESCRIPTORS_MAX)
     if len(descriptors) == 1 and mark == MARK:
         os.set_inheritable(descriptors[0], False)
         return descriptors[0]
@@ -223,8 +236,8 @@ def _write(descriptor: int, data: memoryview, at: int) -> None:
         data, at = data[count:], at + count
 
 
-def _reach(descriptor: int, size: int) -> bool:
-    """Extend the file without writing. False: not possible here."""
+def _extend(descriptor: int, size: int) -> bool:
+    """Extend the file to `size` with a hole, without writing. Returns False if that fails."""
     try:
         if os.fstat(descriptor).st_size < size:
             os.ftruncate(descriptor, size)

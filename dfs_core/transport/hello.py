@@ -1,8 +1,8 @@
-"""HELLO, the first frame of each side, and the terms that follow from both.
+"""The handshake of a link: HELLO, the first frame from each side, and the terms negotiated from both.
 
-The dialler sends first; the listener answers with its HELLO, or with a GOODBYE that contains the reason. A HELLO is a
-msgpack map. Unknown fields are ignored and every field has a default, so fields can be added. `link` compares the node
-id with the certificate, and `mesh` looks up the role in the member list.
+The dialler sends first; the listener replies with its HELLO, or with a GOODBYE that gives the reason for rejecting it.
+A HELLO is a msgpack map. Unknown fields are ignored and every field has a default, so fields can be added. The module
+`link` compares the node id with the certificate, and `mesh` looks up the role in the member list.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ PROTOCOL_MIN, PROTOCOL_MAX = 1, 10
 CODECS = ("compact", "msgpack")  # in order of preference
 Purpose = Literal["peer", "control", "join"]
 
-# Smaller limits would not allow all required messages.
-_MESSAGE_BYTES_LEAST = 64 * 1024
-_FRAME_BYTES_LEAST = 1024
-_CREDIT_MOST = 2**31
+# A peer with smaller limits could not receive all required messages.
+_MESSAGE_BYTES_MIN = 64 * 1024
+_FRAME_BYTES_MIN = 1024
+_CREDIT_MAX = 2**31
 
 
 class HelloFacts(msgspec.Struct, frozen=True):
-    """The changing part of a node's HELLO, which is requested for each link."""
+    """The fields of a node's HELLO that change over time, and so are collected again for each new link."""
 
-    boot: int = 0  # number of this start
-    boot_nonce: bytes = b""  # 16 random bytes of this start: identifies copies of a node with the same number
+    boot: int = 0  # the node's incarnation: a counter that increases at each start
+    boot_nonce: bytes = b""  # 16 random bytes per start: tells apart clones with the same incarnation
     read_to: int = 0  # revision (log index) of its newest member list
-    generation: int = 0  # of the log; a forced recovery increases it
+    generation: int = 0  # generation of the log; a forced recovery increases it
     generation_id: bytes = b""
     version: str = ""
     address_record: bytes = b""  # signed (`crypto.identity.AddressRecord`), or empty
@@ -45,7 +45,7 @@ class HelloFacts(msgspec.Struct, frozen=True):
 
 
 class Hello(msgspec.Struct, frozen=True):
-    """The HELLO of one side. `cluster` and `node` are empty if unknown (a joining node, a local client)."""
+    """The handshake message of one side. `cluster` and `node` are empty for a joining node or a local client."""
 
     protocol_min: int = 0
     protocol_max: int = 0
@@ -70,14 +70,14 @@ class Hello(msgspec.Struct, frozen=True):
     @classmethod
     def of(
         cls,
-        facts: HelloFacts,
+        fields: HelloFacts,
         *,
         cluster: bytes = b"",
         node: bytes = b"",
         purpose: Purpose = "peer",
         codecs: tuple[str, ...] = CODECS,
     ) -> Hello:
-        """The HELLO of this side."""
+        """Build the HELLO that this side sends, with the protocol versions that this release supports."""
         return cls(
             protocol_min=PROTOCOL_MIN,
             protocol_max=PROTOCOL_MAX,
@@ -85,12 +85,12 @@ class Hello(msgspec.Struct, frozen=True):
             node=node,
             purpose=purpose,
             codecs=list(codecs),
-            **msgspec.structs.asdict(facts),
+            **msgspec.structs.asdict(fields),
         )
 
 
 class Terms(msgspec.Struct, frozen=True):
-    """What this side may send on a link. Each limit is the receiver's."""
+    """The negotiated protocol version and codec of a link, and the limits that the peer set on what this side sends."""
 
     protocol: int
     codec: str
@@ -105,15 +105,15 @@ _decoder = msgspec.msgpack.Decoder(Hello)
 
 
 def encode_hello(hello: Hello) -> bytes:
-    """The payload of a HELLO frame. ValueError: it is too large, because of an oversized address record."""
+    """Encode the payload of a HELLO frame. Raises ValueError if an oversized address record makes it too large."""
     payload = _encoder.encode(hello)
     if len(payload) > HELLO_BYTES_MAX:
-        raise ValueError(f"a HELLO has at most {HELLO_BYTES_MAX} bytes, this one {len(payload)}")
+        raise ValueError(f"a HELLO may have at most {HELLO_BYTES_MAX} bytes, but this one has {len(payload)}")
     return payload
 
 
 def decode_hello(payload: bytes | memoryview) -> Hello:
-    """Decode the payload. RemoteProtocolError: it is not a HELLO."""
+    """Decode the payload of a HELLO frame. Raises RemoteProtocolError if it is malformed."""
     try:
         return _decoder.decode(payload)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -121,9 +121,10 @@ def decode_hello(payload: bytes | memoryview) -> Hello:
 
 
 def agree(dialler: Hello, listener: Hello, *, dialled: bool) -> Terms:
-    """The terms that follow from both HELLOs. `dialled`: this side dialled. HelloRefused: they are incompatible.
+    """Negotiate the terms of a link from both HELLOs. `dialled` is true if this side is the dialler.
 
-    The codec is the first of the dialler's that the listener has too, so both sides choose the same.
+    The codec is the first in the dialler's list that the listener also supports, so both sides choose the same one.
+    Raises HelloRefused if the two sides are incompatible or belong to different clusters.
     """
     theirs = listener if dialled else dialler
     protocol = min(dialler.protocol_max, listener.protocol_max)
@@ -137,9 +138,9 @@ def agree(dialler: Hello, listener: Hello, *, dialled: bool) -> Terms:
         raise HelloRefused(f"no codec in common: {dialler.codecs[:8]} and {listener.codecs[:8]}")
     if dialler.cluster != listener.cluster and (dialler.purpose == "peer" or dialler.cluster):
         raise HelloRefused("a node of another cluster")
-    if theirs.frame_bytes_max < _FRAME_BYTES_LEAST or theirs.message_bytes_max < _MESSAGE_BYTES_LEAST:
+    if theirs.frame_bytes_max < _FRAME_BYTES_MIN or theirs.message_bytes_max < _MESSAGE_BYTES_MIN:
         raise HelloRefused("the other side's limits are too small")
-    if not 0 < theirs.stream_credit <= _CREDIT_MOST or theirs.requests_max < 1:
+    if not 0 < theirs.stream_credit <= _CREDIT_MAX or theirs.requests_max < 1:
         raise HelloRefused("the other side's limits are invalid")
     return Terms(
         protocol=protocol,

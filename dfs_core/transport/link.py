@@ -1,7 +1,7 @@
-"""Links: one socket, TLS or local, with requests in both directions, one-way messages and byte streams.
+"""Links: TLS or Unix socket connections that multiplex requests in both directions, one-way messages and streams.
 
-Peers, operators and the control socket use the same class. The protocol is in `protocol`, trust in `mesh` and
-`listener`, permissions in `exchange.Responder`, and the meaning of messages in the handlers.
+Peers, operators and the control socket all use the same class. The wire protocol is in `protocol`, authentication in
+`mesh` and `listener`, authorization in `exchange.Responder`, and the meaning of messages in the handlers.
 """
 
 from __future__ import annotations
@@ -62,10 +62,10 @@ _NO_HELLO = "no HELLO in time"
 
 
 class Link:
-    """An open link. Created by `connect_local`, `connect_tls` or a listener.
+    """An open, multiplexed connection to a node or client. Created by `connect_local`, `connect_tls` or a listener.
 
-    A DfsError from a handler is sent as Failed(code, text, facts); a handler that returns without a reply is answered
-    with Done. At most REQUESTS_PER_LINK_MAX requests run at once in each direction; more wait.
+    A DfsError raised by a handler is sent to the requester as a `Failed` reply. If a handler returns without replying,
+    `Done` is sent. At most REQUESTS_PER_LINK_MAX requests run concurrently in each direction; further ones wait.
     """
 
     def __init__(
@@ -82,26 +82,29 @@ class Link:
         timing: Timing | None = None,
         via: NodeId | None = None,
     ) -> None:
-        """`greet` must follow. `hello` is this side's."""
+        """Set up the link; the caller must call `greet` next.
+
+        `hello` is this side's HELLO. `handler` handles incoming requests, and `notified` receives one-way messages.
+        """
         loop = asyncio.get_running_loop()
         self._timing = timing or Timing()
         self.wire = wire
         self.connection = Connection(
-            hello, dialled=dialled, codecs=CODECS, now=loop.time(), timing=self._timing, judge=self._why_not
+            hello, dialled=dialled, codecs=CODECS, now=loop.time(), timing=self._timing, judge=self._check_hello
         )
         self.address = address  # "host:port" or the socket's path, for logs
-        self.dialled = dialled  # by this side
-        self.peer = peer  # None: a local client, a joining node, or the node of a control socket
+        self.dialled = dialled  # whether this side dialled
+        self.peer = peer  # None for a local client, a joining node, or the node behind a control socket
         self.role = role  # of the other side: full | vault | operator | local | joiner | recovery | nobody
         self.name = str(peer) if peer is not None else address
-        self.via = via  # the member that relays this link; None: it is direct
+        self.via = via  # the member that relays this link; None if it is direct
         self.closed = False
         self.lanes: set[Lane] = set()
         self.lanes_sent_bytes = self.lanes_received_bytes = 0
         self._notified = notified
         self._responder = Responder(self, handler)
         self._exchanges: dict[Exchange, None] = {}  # ordered, so that simulations are reproducible
-        self._roomy = Signal()
+        self._may_send = Signal()
         self._opened: asyncio.Future[Hello] = loop.create_future()
         self._ended: asyncio.Future[str] = loop.create_future()
 
@@ -110,7 +113,7 @@ class Link:
     @property
     def hello(self) -> Hello:
         """The other side's HELLO."""
-        assert self.connection.hello is not None, "a link is handed out after its HELLO"
+        assert self.connection.hello is not None, "a link is used only after the handshake"
         return self.connection.hello
 
     @property
@@ -120,17 +123,17 @@ class Link:
 
     @property
     def slow_s(self) -> float:
-        """What a slow round trip takes at present, as far as measured."""
+        """An estimate of a slow round trip, in seconds: the usual round trip time plus its variation."""
         return self.connection.deadlines.slow_s
 
     @property
     def distance_s(self) -> float:
-        """The shortest of the last round trips; 0.0 before the first."""
+        """The shortest recent round trip time, or 0.0 before the first measurement."""
         return self.connection.deadlines.trips.shortest_s
 
     @property
     def heard_at(self) -> float:
-        """The loop's time at which bytes last arrived."""
+        """The event loop time at which bytes were last received."""
         return self.connection.deadlines.heard_at
 
     @property
@@ -145,7 +148,7 @@ class Link:
 
     @property
     def ended(self) -> bool:
-        """Whether no more requests can be sent: the link is closed or closing."""
+        """Whether the link is closed or closing, so that no more requests can be sent."""
         return self.closed or self.wire.reason is not None
 
     @property
@@ -158,44 +161,45 @@ class Link:
     async def call(self, request: Message, *, timeout_s: float) -> Message:
         """Send a request and return its reply, of the type `request.reply`.
 
-        PeerUnreachable: the link is lost. PeerTimeout: no answer in time. Other errors are the other side's. After a
-        timeout or a cancellation, the other side's handler is cancelled.
+        Raises PeerUnreachable if the link is lost, PeerTimeout if no reply arrives in time, or the error that the
+        peer's handler raised. After a timeout or a cancellation, the peer's handler is cancelled.
         """
         try:
             async with awake(timeout_s):
-                exchange = await self._ask(request, last=True)
+                exchange = await self._send_request(request, last=True)
                 try:
                     return await exchange.replied()
                 except asyncio.CancelledError:
-                    await exchange.reset(Cancelled("the asker waits no longer"))
+                    await exchange.reset(Cancelled("the requester stopped waiting"))
                     raise
         except TimeoutError:
             raise PeerTimeout(self.name, f"no answer within {timeout_s:g} s") from None
 
     async def open(self, request: Message, *, timeout_s: float, last: bool = False) -> Exchange:
-        """Send a request and return its exchange, for streams and interim messages. `last`: nothing follows it.
+        """Send a request and return its exchange, for use with streams and interim messages.
 
-        `timeout_s` limits only the wait for a free place on the link. Read the reply and the download to their end, or
-        `reset` the exchange; `async with await link.open(...) as exchange:` does that.
+        Set `last` if no data will follow the request. `timeout_s` limits only the wait for a free request slot on the
+        link. The caller must either read the reply and the incoming stream to their end, or `reset` the exchange;
+        `async with await link.open(...) as exchange:` takes care of that.
         """
         try:
             async with awake(timeout_s):
-                return await self._ask(request, last=last)
+                return await self._send_request(request, last=last)
         except TimeoutError:
             raise PeerTimeout(self.name, f"too many requests have been waiting for {timeout_s:g} s") from None
 
     def notify(self, message: msgspec.Struct) -> bool:
-        """Send a one-way message. False: the link is closed or too much is queued, and it was not sent."""
+        """Send a one-way message. Returns False, without sending, if the link is closed or its send queue is full."""
         if self.ended or self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX // 2:
             return False
         self.connection.send_one_way(message)
         self.wire.pump()
         return True
 
-    async def _ask(self, request: Message, *, last: bool) -> Exchange:
+    async def _send_request(self, request: Message, *, last: bool) -> Exchange:
         while not self.connection.requests_free or self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX:
             self._check_open()
-            await self._roomy.wait()
+            await self._may_send.wait()
         self._check_open()
         if self.connection.exchanges.exhausted:
             self.drop("its request ids are used up")
@@ -208,18 +212,18 @@ class Link:
     # -- closing
 
     async def close(self, reason: str = "") -> None:
-        """Send a GOODBYE and close. Open exchanges of both sides raise PeerUnreachable.
+        """Send a GOODBYE, close the link, and wait for this side's handlers to finish.
 
-        Waits for this side's handlers.
+        Open exchanges on both sides raise PeerUnreachable.
         """
         self.drop(reason or "closed")
         await asyncio.wait([self._ended])
         await self._responder.wait_idle()
 
     def drop(self, reason: str) -> None:
-        """As `close`, without waiting."""
+        """Send a GOODBYE and close the link, without waiting for handlers to finish."""
         self.wire.close(reason)
-        self._lose(reason)
+        self._on_closed(reason)
 
     async def wait_closed(self) -> str:
         """Wait until the link is closed. Returns the reason."""
@@ -230,25 +234,27 @@ class Link:
     async def greet(
         self, transport: asyncio.Transport, *, timeout_s: float, judge: Callable[[Hello], str] = lambda hello: ""
     ) -> None:
-        """Exchange HELLOs. `judge` returns why the other side's is refused. PeerUnreachable: refused, or no HELLO; the
-        link is closed.
+        """Perform the handshake by exchanging HELLOs.
+
+        `judge` returns a reason to reject the peer's HELLO, or "" to accept it. Raises PeerUnreachable, and closes the
+        link, if either side rejects the other or no HELLO arrives in time.
         """
         self._judge = judge
-        self.wire.start(transport, self.connection, on_events=self._happened, on_closed=self._lose)
+        self.wire.start(transport, self.connection, on_events=self._on_events, on_closed=self._on_closed)
         try:
             async with awake(timeout_s):
                 await self._opened
         except TimeoutError:
             self.drop(_NO_HELLO)
-            said = f"it accepts the connection but does not answer (no HELLO within {timeout_s:g} s)"
-            raise PeerUnreachable(self.name, said) from None
+            reason = f"it accepts the connection but does not answer (no HELLO within {timeout_s:g} s)"
+            raise PeerUnreachable(self.name, reason) from None
         except asyncio.CancelledError:
-            self.drop("no longer wanted")
+            self.drop("the connection attempt was cancelled")
             raise
 
-    def _why_not(self, hello: Hello) -> str:
+    def _check_hello(self, hello: Hello) -> str:
         if self.peer is not None and hello.node != self.peer.digest:
-            return "its HELLO names another node than its certificate"
+            return "the node id in its HELLO does not match its certificate"
         return self._judge(hello)
 
     # -- for exchanges
@@ -265,14 +271,14 @@ class Link:
         self.wire.pump()
 
     async def room(self) -> None:
-        """Wait until a message may be queued. PeerUnreachable: the link is closed."""
+        """Wait until the send queue has space for a message. Raises PeerUnreachable if the link is closed."""
         while self.connection.queued_bytes > SEND_QUEUE_BYTES_MAX:
             self._check_open()
-            await self._roomy.wait()
+            await self._may_send.wait()
         self._check_open()
 
     async def in_time(self, waiting: Awaitable[None]) -> None:
-        """Wait for progress of a stream. PeerTimeout: there is none for `Timing.stall_s`."""
+        """Await `waiting`, which signals progress on a stream. Raises PeerTimeout after `Timing.stall_s` without it."""
         stall_s = self._timing.stall_s
         if stall_s is None:
             await waiting
@@ -285,11 +291,11 @@ class Link:
 
     def _check_open(self) -> None:
         if self.ended:
-            raise PeerUnreachable(self.name, self.wire.reason or "the link is closed")
+            raise PeerUnreachable(self.name, self.wire.reason or "the connection is closed")
 
     # -- events
 
-    def _happened(self, events: list[Event]) -> None:
+    def _on_events(self, events: list[Event]) -> None:
         for event in events:
             if isinstance(event, StreamMoved):
                 if event.exchange.owner is not None:
@@ -310,10 +316,11 @@ class Link:
                 if not self._opened.done():
                     self._opened.set_result(event.hello)
             elif isinstance(event, GoodbyeReceived):
+                # `mesh` and the rollback check look for "goodbye: " in this reason.
                 self.wire.close(f"it said goodbye: {event.reason}" if event.reason else "it said goodbye")
             elif event.exchange.owner is not None:
                 self._exchange_event(event.exchange.owner, event)
-        self._roomy.wake()
+        self._may_send.wake()
 
     def _exchange_event(
         self, exchange: Exchange, event: ReplyReceived | InterimReceived | ResetReceived | ExchangeOver
@@ -328,17 +335,17 @@ class Link:
         else:
             self._exchanges.pop(exchange, None)
             if event.lost:
-                exchange.lost(PeerUnreachable(self.name, self.wire.reason or "the link was lost"))
+                exchange.lost(PeerUnreachable(self.name, self.wire.reason or "the connection was lost"))
                 self._responder.cancel(exchange)
             exchange.over()
-            event.exchange.owner = None  # otherwise both would keep the request until the next full garbage collection
+            event.exchange.owner = None  # break the reference cycle, which would keep the request in memory
 
     def _reset_error(self, message: msgspec.Struct | None) -> DfsError:
         if isinstance(message, Failed):
             return from_wire(message.code, message.text, message.facts, node=self.name)
-        return Cancelled("the other side gave up")
+        return Cancelled("the other side cancelled the request")
 
-    def _lose(self, reason: str) -> None:
+    def _on_closed(self, reason: str) -> None:
         if self.closed:
             return
         self.closed = True
@@ -348,7 +355,7 @@ class Link:
         self._exchanges.clear()
         for lane in self.lanes:
             lane.end()
-        self._roomy.wake()
+        self._may_send.wake()
         if not self._opened.done():
             self._opened.set_exception(PeerUnreachable(self.name, reason))
         self._ended.set_result(reason)
@@ -361,9 +368,9 @@ async def connect_local(
     silent_s: float = CLIENT_REPLY_TIMEOUT_S,
     codecs: tuple[str, ...] = CODEC_NAMES,
 ) -> Link:
-    """Connect to a node's control socket. NodeNotRunning: nobody answers.
+    """Connect to a node's control socket. Raises NodeNotRunning if no node is listening there.
 
-    The link is given up when the node has answered no ping for `silent_s`: its process may be stopped.
+    The link is closed if the node responds to no ping for `silent_s`, which happens when its process is suspended.
     """
     transport, wire = await open_local(path, timeout_s=timeout_s)
     hello = Hello.of(HelloFacts(), purpose="control", codecs=codecs)
@@ -397,12 +404,15 @@ async def connect_tls(
     timing: Timing | None = None,
     through: tuple[NodeId, socket.socket] | None = None,
 ) -> Link:
-    """Dial a node, compare its key with `expected`, and exchange HELLOs.
+    """Dial a node over TLS, verify that it is the node `expected`, and exchange HELLOs.
 
-    `expected` None: any node whose certificate `context` accepts (a bootstrap address); `link.peer` is then its id.
-    `role` returns the node's role, or None to refuse it; without `role` it is "full". `judge` returns why its HELLO is
-    refused. `through`: a member that relays, and a connection through it, which replaces `host` and `port`.
-    PeerUnreachable: no connection, another key, or another cluster. NotAdmitted: it does not know this node.
+    If `expected` is None (for a bootstrap address), any node whose certificate `context` accepts will do, and
+    `link.peer` identifies it. `role` returns the node's role, or None to reject it; without `role` it is "full".
+    `judge` returns a reason to reject the node's HELLO, or "". `through` is a relaying member and a socket tunnelled
+    through it, which is then used instead of `host` and `port`.
+
+    Raises PeerUnreachable if the connection fails, or if the node has another key or belongs to another cluster. Raises
+    NotAdmitted if it does not know this node.
     """
     from dfs_core.transport.tls import node_of  # imported here, since clients of a control socket need no cryptography
 
@@ -436,7 +446,8 @@ async def connect_tls(
         await link.greet(transport, timeout_s=timeout_s, judge=lambda theirs: judge(peer, theirs))
     except PeerUnreachable as error:
         if wire.received_bytes or wire.reason == _NO_HELLO:
-            raise  # otherwise: in TLS 1.3 the dialler's handshake ends before the listener has checked its certificate
-        reason = f"it ended the link after the handshake; it may not know this node as a member yet ({error.reason})"
+            raise
+        # In TLS 1.3 the dialler's handshake completes before the listener has checked the dialler's certificate.
+        reason = f"it disconnected after the handshake; it may not know this node as a member yet ({error.reason})"
         raise NotAdmitted(name, reason) from error
     return link

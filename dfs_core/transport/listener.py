@@ -1,7 +1,8 @@
-"""Accepting links: TLS for peers, joining nodes and operators, and a Unix socket for programs of the same user.
+"""Accept incoming links: TLS for peers, joining nodes and operators, and a Unix socket for the user's own programs.
 
-Strangers have a few seconds for the handshake and their HELLO, learn nothing before that, and are dropped with one line
-in the log. The TLS context is requested for each connection, so changes of the member list apply to the next handshake.
+An unauthenticated peer has a few seconds for the TLS handshake and its HELLO, and learns nothing before that. If it
+fails, it is dropped with one line in the log. The TLS context is fetched for each connection, so changes to the member
+list apply from the next handshake on.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from dfs_core.transport.tls import Contexts, node_of
 
 _log = logging.getLogger(__name__)
 _BACKLOG = 128
-_ACCEPT_PAUSE_S = 0.5  # when the system has no file descriptor left
+_ACCEPT_PAUSE_S = 0.5  # after `accept` fails, as when file descriptors run out
 
 
 Greet = Callable[[socket.socket], Awaitable[Link | None]]
@@ -47,14 +48,15 @@ Greet = Callable[[socket.socket], Awaitable[Link | None]]
 class Acceptor:
     """Accepts connections on bound sockets until it is closed.
 
-    Each connection has its own task until its link ends, so that a slow stranger delays nobody. There are at most
-    LINKS_MAX.
+    Each connection runs in its own task until its link ends, so that a slow handshake delays no other connection. At
+    most LINKS_MAX are open at a time.
     """
 
     def __init__(self, greet: Greet, accepted: Callable[[Link], None]) -> None:
-        """`greet` turns a socket into a link, closes it on PeerUnreachable, and returns None if it was no link.
+        """`greet` performs the handshake on a socket and returns the link, which is then passed to `accepted`.
 
-        `accepted` gets every link.
+        `greet` returns None if the connection was not a link (such as a lane). If it raises PeerUnreachable, it must
+        have closed the socket.
         """
         self._greet, self._accepted = greet, accepted
         self._sockets: list[socket.socket] = []
@@ -63,20 +65,20 @@ class Acceptor:
         self._links: set[Link] = set()
 
     def start(self, sockets: Sequence[socket.socket]) -> None:
-        """Accept connections on these sockets, which `close` closes."""
+        """Start accepting connections on these bound sockets. `close` closes them."""
         for bound in sockets:
             bound.listen(_BACKLOG)
             self._sockets.append(bound)
             self._accepting.append(asyncio.get_running_loop().create_task(self._accept(bound)))
 
     async def close(self) -> None:
-        """Stop accepting and close all links. Waits for their handlers."""
+        """Stop accepting, close all links, and wait for their handlers to finish."""
         for task in (*self._accepting, *self._serving):
             task.cancel()
         await asyncio.gather(*self._accepting, *self._serving, return_exceptions=True)
         for bound in self._sockets:
             bound.close()
-        await asyncio.gather(*(link.close("the node stops") for link in list(self._links)))
+        await asyncio.gather(*(link.close("the node is stopping") for link in list(self._links)))
 
     async def _accept(self, bound: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -90,9 +92,9 @@ class Acceptor:
             self.take(accepted, self._greet)
 
     def take(self, accepted: socket.socket, greet: Greet) -> None:
-        """Serve a connection."""
+        """Serve an accepted connection in a new task, or drop it if LINKS_MAX connections are already open."""
         if len(self._serving) >= LINKS_MAX:
-            _log.warning("%s: dropped: %d links are open already", address_of(accepted), LINKS_MAX)
+            _log.warning("%s: dropped: %d connections are already open", address_of(accepted), LINKS_MAX)
             accepted.close()
             return
         task = asyncio.get_running_loop().create_task(self._serve(accepted, greet))
@@ -118,33 +120,34 @@ class Acceptor:
 
 
 async def bind_tcp(host: str, port: int) -> list[socket.socket]:
-    """A bound socket for each address of `host`; empty: all addresses of this machine. OSError: the port cannot be
-    used.
+    """Return a bound TCP socket for each address of `host`, or for all of this machine's if `host` is empty.
+
+    Raises OSError if the port cannot be bound.
     """
     loop = asyncio.get_running_loop()
     return _bind_all(await loop.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE), port)
 
 
 def check_tcp(host: str, port: int) -> None:
-    """Raise OSError unless a listener could use this address now. Blocks."""
+    """Raise OSError if this address cannot be bound right now. Does blocking I/O."""
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     for bound in _bind_all(found, port):
         bound.close()
 
 
 def why_no_listener(host: str, port: int, error: OSError) -> str:
-    """The error for users, and what to do."""
-    place = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    """Return a message for the user that explains why listening on this address failed, and what to do."""
+    address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     match error.errno:
         case errno.EADDRINUSE:
-            return f"cannot listen on {place}: {PORT_IN_USE}; name a free one with --listen HOST:PORT"
+            return f"cannot listen on {address}: {PORT_IN_USE}; choose a free one with --listen HOST:PORT"
         case errno.EACCES:
-            return f"cannot listen on {place}: only root may use ports below 1024; name another one with --listen"
+            return f"cannot listen on {address}: only root may use ports below 1024; choose another one with --listen"
         case errno.EADDRNOTAVAIL:
-            return f"cannot listen on {place}: this machine has no such address; use 0.0.0.0 for all its addresses"
+            return f"cannot listen on {address}: this machine has no such address; use 0.0.0.0 for all its addresses"
         case _ if isinstance(error, socket.gaierror):
-            return f"cannot listen on {place}: the name has no address; use 0.0.0.0 for all addresses of this machine"
-    return f"cannot listen on {place}: {error.strerror or error}"
+            return f"cannot listen on {address}: the host name does not resolve; use 0.0.0.0 for all local addresses"
+    return f"cannot listen on {address}: {error.strerror or error}"
 
 
 def _bind_all(found: Sequence[tuple[Any, ...]], port: int) -> list[socket.socket]:
@@ -169,7 +172,10 @@ def _bind_all(found: Sequence[tuple[Any, ...]], port: int) -> list[socket.socket
 
 
 def bind_unix(path: Path) -> socket.socket:
-    """Bind a socket at `path` for this user only, replacing an old one. Blocks. OSError."""
+    """Bind a Unix socket at `path` that only this user can access, replacing any old one.
+
+    Does blocking I/O. Raises OSError on failure.
+    """
     path.unlink(missing_ok=True)
     bound = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -183,7 +189,7 @@ def bind_unix(path: Path) -> socket.socket:
 
 
 def address_of(connection: socket.socket) -> str:
-    """The address of the other side for logs: host:port, or "control socket"."""
+    """Return the remote address of a connection for log messages: "host:port", or "control socket"."""
     if connection.family == socket.AF_UNIX:
         return "control socket"
     try:
@@ -195,34 +201,35 @@ def address_of(connection: socket.socket) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Welcome:
-    """What a network needs to open links for a node."""
+    """The callbacks with which a `Network` sets up each of a node's links, whether accepted or dialled."""
 
-    role: Callable[[NodeId], str | None]  # from the member list; None: not listed
+    role: Callable[[NodeId], str | None]  # looks up a node's role in the member list; None if not listed
     hello: Callable[[], Hello]
     handler: Handler
     notified: Notified
-    judge: Callable[[NodeId, Hello], str] = lambda node, hello: ""  # why a HELLO is refused
+    judge: Callable[[NodeId, Hello], str] = lambda node, hello: ""  # a reason to reject a HELLO, or ""
     lanes: LaneServer | None = None  # serves connections that are lanes
 
 
 class Listener:
-    """Accepts TLS links."""
+    """Accepts incoming TLS links and authenticates them against the member list."""
 
     def __init__(
         self,
-        welcome: Welcome,
+        callbacks: Welcome,
         accepted: Callable[[Link], None],
         *,
         context: Callable[[], Awaitable[ssl.SSLContext]],
         timing: Timing | None = None,
     ) -> None:
-        """`accepted` gets each open link."""
-        self._welcome, self._context, self._timing = welcome, context, timing or Timing()
+        """`accepted` is called with each link after its handshake. `context` returns the current TLS context."""
+        self._callbacks, self._context, self._timing = callbacks, context, timing or Timing()
         self._acceptor = Acceptor(self._greet, accepted)
 
     async def listen(self, host: str, port: int) -> int:
-        """Start accepting links. Returns the port, which the system chooses if `port` is 0. StoreError: it cannot be
-        used.
+        """Start accepting links, and return the port (chosen by the system if `port` is 0).
+
+        Raises StoreError if the address cannot be bound.
         """
         try:
             sockets = await bind_tcp(host, port)
@@ -233,16 +240,16 @@ class Listener:
         return bound
 
     async def close(self) -> None:
-        """Stop accepting and close all links. Waits for their handlers."""
+        """Stop accepting, close all links, and wait for their handlers to finish."""
         await self._acceptor.close()
 
     def take_relayed(self, connection: socket.socket, via: NodeId) -> None:
-        """Serve a connection that the member `via` relays."""
+        """Accept a connection that is tunnelled through the member `via`, as if it had arrived on the port."""
         self._acceptor.take(connection, lambda accepted: self._greet(accepted, via))
 
     async def _greet(self, accepted: socket.socket, via: NodeId | None = None) -> Link | None:
-        welcome = self._welcome
-        if welcome.lanes is not None and await welcome.lanes.take(accepted):
+        callbacks = self._callbacks
+        if callbacks.lanes is not None and await callbacks.lanes.take(accepted):
             return None
         loop = asyncio.get_running_loop()
         address = address_of(accepted) if via is None else f"relay {via.short}"
@@ -262,38 +269,38 @@ class Listener:
         except (OSError, TimeoutError) as error:
             why = str(error) or "the other side closed the connection"  # uvloop's error has no text
             raise PeerUnreachable(address, f"no TLS handshake: {why}") from error
-        stranger = not transport.get_extra_info("ssl_object").getpeercert(True)
-        peer = None if stranger else node_of(transport)
-        role = "joiner" if stranger else None if peer is None else welcome.role(peer)
+        is_joiner = not transport.get_extra_info("ssl_object").getpeercert(True)
+        peer = None if is_joiner else node_of(transport)
+        role = "joiner" if is_joiner else None if peer is None else callbacks.role(peer)
         if role is None:
             transport.abort()
             raise PeerUnreachable(address, "its certificate is not in the member list")
         if via is not None and role not in ("full", "vault"):
             transport.abort()
-            raise PeerUnreachable(address, f"a relay carries nothing for the role {role!r}")
-        hello = welcome.hello()
+            raise PeerUnreachable(address, f"the role {role!r} may not connect through a relay")
+        hello = callbacks.hello()
         link = Link(
             wire,
-            _for_strangers(hello) if stranger else hello,
+            _hello_for_joiners(hello) if is_joiner else hello,
             address=address,
             dialled=False,
             peer=peer,
             role=role,
-            handler=welcome.handler,
-            notified=welcome.notified,
+            handler=callbacks.handler,
+            notified=callbacks.notified,
             timing=self._timing,
             via=via,
         )
         await link.greet(
-            transport, timeout_s=self._timing.hello_s, judge=lambda theirs: self._why_not(peer, role, theirs)
+            transport, timeout_s=self._timing.hello_s, judge=lambda theirs: self._check_hello(peer, role, theirs)
         )
         return link
 
-    def _why_not(self, peer: NodeId | None, role: str, theirs: Hello) -> str:
-        return _judge(theirs, role) or ("" if peer is None else self._welcome.judge(peer, theirs))
+    def _check_hello(self, peer: NodeId | None, role: str, theirs: Hello) -> str:
+        return _check_purpose(theirs, role) or ("" if peer is None else self._callbacks.judge(peer, theirs))
 
 
-def _for_strangers(hello: Hello) -> Hello:
+def _hello_for_joiners(hello: Hello) -> Hello:
     return Hello(
         protocol_min=hello.protocol_min,
         protocol_max=hello.protocol_max,
@@ -305,28 +312,28 @@ def _for_strangers(hello: Hello) -> Hello:
     )
 
 
-def _judge(theirs: Hello, role: str) -> str:
-    """Why a HELLO does not match the role; empty if it does."""
-    fits = {"full": "peer", "vault": "peer", "operator": "control", "joiner": "join", RECOVERY: "control"}
-    if theirs.purpose != fits.get(role):
-        return f"a link for {theirs.purpose!r} is not allowed for the role {role!r}"
+def _check_purpose(theirs: Hello, role: str) -> str:
+    """Return a reason to reject the HELLO if its `purpose` does not match the peer's role, or "" if it matches."""
+    purposes = {"full": "peer", "vault": "peer", "operator": "control", "joiner": "join", RECOVERY: "control"}
+    if theirs.purpose != purposes.get(role):
+        return f"a connection for {theirs.purpose!r} is not allowed for the role {role!r}"
     return ""
 
 
 class ControlListener:
-    """Accepts programs of the same user on a Unix socket."""
+    """Accepts links on the control socket, a Unix socket for programs run by the node's own user."""
 
     def __init__(self, handler: Handler, *, lent: PassedFiles | None = None, version: str = __version__) -> None:
-        """All links have the role `local`. `lent` receives the files that clients pass."""
-        self._handler, self._lent, self._version = handler, lent, version
+        """All accepted links have the role `local`. `passed_files` receives the file descriptors that clients pass."""
+        self._handler, self._passed_files, self._version = handler, lent, version
         self._acceptor = Acceptor(self._greet, lambda link: None)
         self._path: Path | None = None
 
     async def listen(self, path: Path | str) -> None:
-        """Start accepting links. An old socket at `path` is replaced, since the node's lock guarantees that it is
-        unused.
+        """Start accepting links on a Unix socket at `path`.
 
-        StoreError: the path cannot be used.
+        An old socket there is replaced, since the node's lock guarantees that it is unused. Raises StoreError if the
+        socket cannot be created.
         """
         self._path = Path(path)
         try:
@@ -336,7 +343,7 @@ class ControlListener:
         self._acceptor.start([bound])
 
     async def close(self) -> None:
-        """Stop accepting, close all links and delete the socket. Waits for their handlers."""
+        """Stop accepting, close all links, wait for their handlers to finish, and delete the socket."""
         await self._acceptor.close()
         if self._path is not None:
             await asyncio.to_thread(self._path.unlink, missing_ok=True)
@@ -345,12 +352,12 @@ class ControlListener:
         uid = peer_uid(accepted)
         if uid != os.getuid():
             accepted.close()
-            raise PeerUnreachable("control socket", f"it is for user {os.getuid()}, not for user {uid}")
+            raise PeerUnreachable("control socket", f"only user {os.getuid()} may connect, not user {uid}")
         with contextlib.ExitStack() as closing:
             closing.enter_context(accepted)
             if await is_lending(accepted):
-                if self._lent is not None:
-                    await self._lent.receive(accepted)
+                if self._passed_files is not None:
+                    await self._passed_files.receive(accepted)
                 return None
             closing.pop_all()
         wire = Wire()
@@ -372,117 +379,128 @@ class ControlListener:
 
 
 class Network(Protocol):
-    """Opens and accepts links for a node. `TlsNetwork` is the real one; tests use a network in memory."""
+    """The interface for dialling and accepting a node's links. Implemented by `TlsNetwork`, and in memory by tests."""
 
     def trust(self, certificates: Sequence[bytes]) -> None:
-        """Accept only the owners of these certificates from now on."""
+        """From now on, trust only peers that present one of these certificates."""
         ...
 
-    async def listen(self, host: str, port: int, welcome: Welcome, accepted: Callable[[Link], None]) -> int:
-        """Accept links and pass them to `accepted`. Returns the port. StoreError: it cannot be used."""
+    async def listen(self, host: str, port: int, callbacks: Welcome, accepted: Callable[[Link], None]) -> int:
+        """Start accepting links, passing each to `accepted`, and return the port.
+
+        Raises StoreError if the address cannot be bound.
+        """
         ...
 
     async def dial(
-        self, address: str, welcome: Welcome, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
+        self, address: str, callbacks: Welcome, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
     ) -> Link:
-        """Open a link to `expected`, or to any node that `role` accepts. PeerUnreachable with the reason."""
+        """Open a link to the node `expected` at `address`, or to any node that `role` accepts if `expected` is None.
+
+        Raises PeerUnreachable if that fails.
+        """
         ...
 
     async def dial_through(
-        self, way: Exchange, welcome: Welcome, *, expected: NodeId, role: Callable[[NodeId], str | None]
+        self, tunnel: Exchange, callbacks: Welcome, *, expected: NodeId, role: Callable[[NodeId], str | None]
     ) -> Link:
-        """Open a link to `expected` over the streams of an exchange with a relay. PeerUnreachable."""
+        """Open a link to the node `expected` over `tunnel`, an exchange whose streams a relay forwards.
+
+        Raises PeerUnreachable if that fails.
+        """
         ...
 
-    async def take_relayed(self, way: Exchange) -> None:
-        """Answer a request for a connection through a relay, and serve that until its end."""
+    async def take_relayed(self, tunnel: Exchange) -> None:
+        """Accept a connection that a relay forwards over the exchange `tunnel`, and serve it until it ends."""
         ...
 
     async def close(self) -> None:
-        """Stop accepting and close accepted links. Waits for their handlers."""
+        """Stop accepting, close the accepted links, and wait for their handlers to finish."""
         ...
 
 
 class TlsNetwork:
-    """Links over TCP with TLS 1.3."""
+    """The real `Network`: links over TCP with TLS 1.3."""
 
     def __init__(self, identity: Identity) -> None:
         self._contexts = Contexts(identity)
         self._listeners: list[Listener] = []
-        self._ways: set[asyncio.Task[None]] = set()  # through relays
+        self._tunnels: set[asyncio.Task[None]] = set()  # tasks that copy data between sockets and relay tunnels
 
     def trust(self, certificates: Sequence[bytes]) -> None:
-        """`Network.trust`, from the next handshake on."""
+        """Trust only peers that present one of these certificates, from the next handshake on."""
         self._contexts.trust(certificates)
 
-    async def listen(self, host: str, port: int, welcome: Welcome, accepted: Callable[[Link], None]) -> int:
-        """`Network.listen`."""
-        listener = Listener(welcome, accepted, context=self._contexts.server)
+    async def listen(self, host: str, port: int, callbacks: Welcome, accepted: Callable[[Link], None]) -> int:
+        """Start accepting TLS links, passing each to `accepted`, and return the port."""
+        listener = Listener(callbacks, accepted, context=self._contexts.server)
         bound = await listener.listen(host, port)
         self._listeners.append(listener)
         return bound
 
     async def dial(
-        self, address: str, welcome: Welcome, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
+        self, address: str, callbacks: Welcome, *, expected: NodeId | None, role: Callable[[NodeId], str | None]
     ) -> Link:
-        """`Network.dial`; `address` is "host:port"."""
+        """Open a TLS link to `address` ("host:port"). Raises PeerUnreachable if that fails."""
         try:
             host, port = split_host_port(address)
         except InvalidInput as error:
             raise PeerUnreachable(address, str(error)) from error
-        return await self._connect(host, port, welcome, expected, role)
+        return await self._connect(host, port, callbacks, expected, role)
 
     async def dial_through(
-        self, way: Exchange, welcome: Welcome, *, expected: NodeId, role: Callable[[NodeId], str | None]
+        self, tunnel: Exchange, callbacks: Welcome, *, expected: NodeId, role: Callable[[NodeId], str | None]
     ) -> Link:
-        """`Network.dial_through`."""
-        assert way.link.peer is not None
-        return await self._connect("", 0, welcome, expected, role, way)
+        """Open a TLS link to the node `expected` over `tunnel`, an exchange whose streams a relay forwards."""
+        assert tunnel.link.peer is not None
+        return await self._connect("", 0, callbacks, expected, role, tunnel)
 
     async def _connect(
         self,
         host: str,
         port: int,
-        welcome: Welcome,
+        callbacks: Welcome,
         expected: NodeId | None,
         role: Callable[[NodeId], str | None],
-        way: Exchange | None = None,
+        tunnel: Exchange | None = None,
     ) -> Link:
         return await connect_tls(
             host,
             port,
             context=await self._contexts.client(),
             expected=expected,
-            hello=welcome.hello(),
+            hello=callbacks.hello(),
             role=role,
-            handler=welcome.handler,
-            notified=welcome.notified,
-            judge=welcome.judge,
+            handler=callbacks.handler,
+            notified=callbacks.notified,
+            judge=callbacks.judge,
             timeout_s=HELLO_TIMEOUT_S,
-            through=None if way is None or way.link.peer is None else (way.link.peer, self.socket_through(way)),
+            through=None
+            if tunnel is None or tunnel.link.peer is None
+            else (tunnel.link.peer, self.socket_through(tunnel)),
         )
 
-    def socket_through(self, way: Exchange) -> socket.socket:
-        """A socket that is connected through a relay."""
+    def socket_through(self, tunnel: Exchange) -> socket.socket:
+        """Return a socket whose bytes are carried by the relay exchange `tunnel`."""
         near, far = socket_pair()
-        task = asyncio.get_running_loop().create_task(join_socket(way, near, asked=False))
-        self._ways.add(task)
-        task.add_done_callback(self._ways.discard)
+        task = asyncio.get_running_loop().create_task(join_socket(tunnel, near, asked=False))
+        self._tunnels.add(task)
+        task.add_done_callback(self._tunnels.discard)
         return far
 
-    async def take_relayed(self, way: Exchange) -> None:
-        """`Network.take_relayed`."""
-        if not self._listeners or way.link.peer is None:
-            raise NotAllowed("this node accepts no links")
+    async def take_relayed(self, tunnel: Exchange) -> None:
+        """Accept a connection that a relay forwards over the exchange `tunnel`, and serve it until it ends."""
+        if not self._listeners or tunnel.link.peer is None:
+            raise NotAllowed("this node accepts no connections")
         near, far = socket_pair()
-        self._listeners[0].take_relayed(far, way.link.peer)
-        await way.respond(Done())
-        await join_socket(way, near, asked=True)
+        self._listeners[0].take_relayed(far, tunnel.link.peer)
+        await tunnel.respond(Done())
+        await join_socket(tunnel, near, asked=True)
 
     async def close(self) -> None:
-        """`Network.close`."""
-        for way in self._ways:
-            way.cancel()
-        await asyncio.gather(*self._ways, return_exceptions=True)
+        """Close all relay tunnels, listeners and accepted links."""
+        for tunnel in self._tunnels:
+            tunnel.cancel()
+        await asyncio.gather(*self._tunnels, return_exceptions=True)
         for listener in self._listeners:
             await listener.close()

@@ -1,21 +1,21 @@
-"""The protocol of one link, without I/O: bytes in, events and bytes out. The caller passes the time.
+"""The wire protocol of one link as a state machine without I/O: bytes in, events and bytes out.
 
-    GREETING ──HELLO──► OPEN ──our GOODBYE──► CLOSING ──the end──► CLOSED
-        │                 └──their GOODBYE, or the end───────────────▲
-        └──our GOODBYE──► CLOSING        theirs, or the end──────────┘
+    GREETING ──HELLO──► OPEN ──our GOODBYE──► CLOSING ──EOF──► CLOSED
+        │                 └──their GOODBYE, or EOF───────────────▲
+        └──our GOODBYE──► CLOSING        theirs, or EOF──────────┘
 
-The dialler sends its HELLO first, and the listener answers with its own. Then both sides may send requests. Each
-request opens an *exchange*, which contains the reply, interim messages, and one byte stream in each direction
-(`streams`). A REPLY with LAST, the responder's final DATA or a RESET from either side ends it. Later frames of an ended
-exchange are ignored; frames of an exchange that never existed are an error.
+The dialler sends its HELLO first, and the listener replies with its own. Then both sides may send requests. Each
+request opens an *exchange*, which contains the reply, interim messages, and one byte stream in each direction (see
+`streams`). The exchange ends with a REPLY that has the flag LAST, the responder's final DATA, or a RESET from either
+side. Later frames for an ended exchange are ignored; frames for an exchange that never existed are an error.
 
-Sent first are CREDIT, PING and PONG, then messages in order, then one DATA frame of each stream in turn. A heartbeat
-therefore waits for one DATA frame at most, and no stream starves another.
+Frames are sent by priority: first CREDIT, PING and PONG, then messages in order, then one DATA frame from each stream
+in turn. A heartbeat therefore waits for at most one DATA frame, and no stream starves another.
 
-`receive_buffer()` returns memory to fill, and `received(n, now)` must follow before any other call. `events()` returns
-what happened, `data_to_send()` the buffers to write, and `tick(now)` is due at `next_deadline()`. If the other side
-violates the protocol, RemoteProtocolError is raised once and a GOODBYE with the reason is queued; the connection is
-then CLOSING and ignores input.
+The caller does the I/O and supplies the time. `receive_buffer()` returns memory to fill, and `received(n, now)` must
+follow before any other call. `events()` returns what happened, `data_to_send()` returns the buffers to write, and
+`tick(now)` must be called at `next_deadline()`. If the other side violates the protocol, RemoteProtocolError is raised
+once and a GOODBYE with the reason is queued; the connection is then CLOSING and ignores input.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class State(Enum):
 
 
 class Input(Enum):
-    """The events that change the state."""
+    """The inputs that drive a connection's state machine."""
 
     HELLO = auto()
     FRAME = auto()  # any other frame from the other side
@@ -82,7 +82,7 @@ MOVES: dict[tuple[State, Input], State] = {
 
 
 def move(state: State, happened: Input) -> State:
-    """The next state. RemoteProtocolError: the transition is not allowed."""
+    """Return the connection state that follows an input. Raises RemoteProtocolError if the input is not allowed."""
     try:
         return MOVES[state, happened]
     except KeyError:
@@ -90,9 +90,10 @@ def move(state: State, happened: Input) -> State:
 
 
 class OpenExchange:
-    """One request on a connection. `over`: no more frames are sent or accepted for it.
+    """The protocol state of one request on a connection.
 
-    Data that arrived before the end can still be read from `incoming`. The caller may use `owner`.
+    `ours` is true if this side sent the request. Once `over` is set, no more frames are sent or accepted for it, but
+    data that arrived earlier can still be read from `incoming`. `owner` is free for the caller to use.
     """
 
     __slots__ = ("id", "incoming", "ours", "outgoing", "over", "owner", "replied", "waiting")
@@ -107,28 +108,28 @@ class OpenExchange:
 
 
 class HelloReceived(msgspec.Struct, frozen=True):
-    """The connection is open with these terms."""
+    """Event: the peer's HELLO was accepted, and the connection is open with the negotiated `terms`."""
 
     hello: Hello
     terms: Terms
 
 
 class RequestReceived(msgspec.Struct, frozen=True):
-    """A request from the other side, to be answered."""
+    """Event: the peer sent a request, which needs a reply."""
 
     exchange: OpenExchange
     message: msgspec.Struct
 
 
 class ReplyReceived(msgspec.Struct, frozen=True):
-    """The final reply to our request."""
+    """Event: the reply to one of this side's requests arrived."""
 
     exchange: OpenExchange
     message: msgspec.Struct
 
 
 class InterimReceived(msgspec.Struct, frozen=True):
-    """A message before the reply. Reading it returns `size` bytes of credit."""
+    """Event: an interim message for a request arrived. Reading it returns `size` bytes of flow control credit."""
 
     exchange: OpenExchange
     message: msgspec.Struct
@@ -136,45 +137,45 @@ class InterimReceived(msgspec.Struct, frozen=True):
 
 
 class OneWayReceived(msgspec.Struct, frozen=True):
-    """A message without a reply."""
+    """Event: a one-way message arrived, which gets no reply."""
 
     message: msgspec.Struct
 
 
 class StreamMoved(msgspec.Struct, frozen=True):
-    """The incoming stream has new data, a full buffer, or has ended."""
+    """Event: an incoming stream has new data, has filled the reader's buffer, or has ended."""
 
     exchange: OpenExchange
 
 
 class StreamDrained(msgspec.Struct, frozen=True):
-    """The queued data was sent completely, or is no longer wanted."""
+    """Event: the data queued on an outgoing stream was completely sent or discarded."""
 
     exchange: OpenExchange
 
 
 class CreditReceived(msgspec.Struct, frozen=True):
-    """The outgoing stream may continue."""
+    """Event: an outgoing stream received flow control credit and may continue."""
 
     exchange: OpenExchange
 
 
 class ResetReceived(msgspec.Struct, frozen=True):
-    """The other side ended the exchange early; `message` may contain the reason."""
+    """Event: the peer aborted an exchange. `message` may contain the reason."""
 
     exchange: OpenExchange
     message: msgspec.Struct | None
 
 
 class ExchangeOver(msgspec.Struct, frozen=True):
-    """No more frames follow for this exchange. `lost`: because the connection ended."""
+    """Event: an exchange has ended. `lost` is true if it ended because the connection closed."""
 
     exchange: OpenExchange
     lost: bool
 
 
 class GoodbyeReceived(msgspec.Struct, frozen=True):
-    """The other side closes the connection."""
+    """Event: the peer is closing the connection."""
 
     reason: str
 
@@ -199,10 +200,10 @@ ID_MAX = 2**32 - 1
 
 
 class Exchanges:
-    """The open exchanges of a connection by id.
+    """The open exchanges of a connection, by id.
 
-    The dialler uses odd ids, the listener even ones, each in ascending order. The id alone therefore tells whether a
-    frame is late or belongs to an exchange that never existed.
+    The dialler uses odd ids and the listener even ones, each in ascending order. The id alone therefore shows whether a
+    frame is merely late or belongs to an exchange that never existed.
     """
 
     def __init__(self, *, dialled: bool) -> None:
@@ -219,30 +220,30 @@ class Exchanges:
 
     @property
     def exhausted(self) -> bool:
-        """Whether all ids were used (after two billion requests), so that a new link is needed."""
+        """Whether all request ids are used up (after two billion requests), so that a new link is needed."""
         return self._next_id > ID_MAX
 
     def open_ours(self, incoming: Incoming, outgoing: Outgoing) -> OpenExchange:
-        """Open an exchange with the next id of this side."""
+        """Open an exchange for a request from this side, with the next free id."""
         exchange = OpenExchange(self._next_id, ours=True, incoming=incoming, outgoing=outgoing)
         self._next_id += 2
         self._open[exchange.id] = exchange
         return exchange
 
     def open_theirs(self, id_: int, incoming: Incoming, outgoing: Outgoing) -> OpenExchange:
-        """Open an exchange for the other side. RemoteProtocolError: it may not use this id."""
+        """Open an exchange for a request from the peer. Raises RemoteProtocolError if the peer may not use this id."""
         if self._is_ours(id_) or id_ <= self._last_theirs:
-            raise RemoteProtocolError(f"a request with the id {id_}, which it may not use")
+            raise RemoteProtocolError(f"it sent a request with the id {id_}, which it may not use")
         self._last_theirs = id_
         exchange = self._open[id_] = OpenExchange(id_, ours=False, incoming=incoming, outgoing=outgoing)
         self.theirs_count += 1
         return exchange
 
     def find(self, id_: int) -> OpenExchange | None:
-        """The exchange; None if it has ended. RemoteProtocolError: it never existed."""
+        """Return the exchange with this id, or None if it has ended. Raises RemoteProtocolError if it never existed."""
         exchange = self._open.get(id_)
         if exchange is None and id_ > (self._next_id - 2 if self._is_ours(id_) else self._last_theirs):
-            raise RemoteProtocolError(f"a frame for the request {id_}, which does not exist")
+            raise RemoteProtocolError(f"it sent a frame for the request {id_}, which does not exist")
         return exchange
 
     def remove(self, exchange: OpenExchange) -> None:
@@ -251,7 +252,7 @@ class Exchanges:
         self.theirs_count -= not exchange.ours
 
     def all(self) -> list[OpenExchange]:
-        """The open exchanges, oldest first."""
+        """Return the open exchanges, oldest first."""
         return list(self._open.values())
 
     def _is_ours(self, id_: int) -> bool:
@@ -262,7 +263,10 @@ Piece = bytes | memoryview
 
 
 class Outbox:
-    """Frames to be written. DATA frames are cut only when they are taken, so that their order can still change."""
+    """The prioritised queue of frames to send.
+
+    Stream data is split into DATA frames only when it is taken, so that more urgent frames can still overtake it.
+    """
 
     def __init__(self) -> None:
         self._urgent: deque[bytes] = deque()
@@ -276,8 +280,9 @@ class Outbox:
         self._urgent.append(frame)
 
     def add_pong(self, frame: bytes) -> None:
-        """Add a PONG, which is sent before everything else. Only the newest is kept, so a flood of pings needs no
-        memory.
+        """Add a PONG, which is sent before messages and data.
+
+        Only the newest PONG is kept, so a flood of pings uses no memory.
         """
         self._pong = frame
 
@@ -287,19 +292,20 @@ class Outbox:
         self.messages_bytes += len(frame)
 
     def add_stream(self, exchange: OpenExchange) -> None:
-        """Queue the exchange's outgoing stream if it is ready."""
+        """Queue the exchange's outgoing stream for sending, if it has a frame ready and is not queued yet."""
         if exchange.outgoing.ready and not exchange.waiting:
             exchange.waiting = True
             self._streams.append(exchange)
 
     def drop_streams(self) -> None:
-        """Send no more data."""
+        """Discard all queued streams, so that no more DATA frames are sent."""
         self._streams.clear()
 
     def take(self, size_max: int, frame_bytes_max: int) -> tuple[list[Piece], list[OpenExchange]]:
-        """Buffers to write, of about `size_max` bytes, and the exchanges whose queued data is thereby sent.
+        """Dequeue about `size_max` bytes of frames, and at least one complete frame if any is queued.
 
-        Returns at least one complete frame. Payloads are views of the senders' memory, not copies.
+        Returns the buffers to write, and the exchanges whose queued data is now completely taken. Payloads are views of
+        the senders' memory, not copies.
         """
         pieces: list[Piece] = [*self._urgent]
         self._urgent.clear()
@@ -331,35 +337,36 @@ class Outbox:
 
 
 _RTT_EVERY = 2  # ping intervals between two measurements of the round trip on a busy link
-_PINGS_REMEMBERED = 16  # unanswered; on a busy line, an answer may come after several further pings
-_SLEPT_S = 1.0  # a longer delay means that this process was suspended
+_PINGS_REMEMBERED = 16  # unanswered pings; on a congested network, a PONG may arrive several pings later
+_SUSPENDED_S = 1.0  # a deadline check that is later than this means that the process was suspended
 
 
 class Timing(msgspec.Struct, frozen=True):
-    """Deadlines of a connection in seconds.
+    """The timeouts of a connection, in seconds.
 
-    `ping_s` None: silence is accepted, since a local socket reports the end of the other process. `frame_s` None: a
-    frame may stop in the middle.
+    If `ping_s` is None, no pings are sent and the peer may stay silent; this suits a local socket, which reports when
+    the other process exits. If `frame_s` is None, the peer may pause in the middle of a frame.
     """
 
     hello_s: float = HELLO_TIMEOUT_S
     frame_s: float | None = FRAME_TIMEOUT_S
     ping_s: float | None = PING_INTERVAL_S
     silent_s: float = LINK_SILENT_S
-    stall_s: float | None = STREAM_STALL_S  # a stream without progress while somebody waits for it; None: no limit
+    stall_s: float | None = STREAM_STALL_S  # how long a stream may stall while a task waits; None for no limit
 
 
-# For clients of the same machine. A local socket reports when the other process ends. Users may pause at a terminal or
-# stop the program (Ctrl-Z) in the middle of a frame; this blocks one message at most, and links are limited.
+# For clients on the same machine, where the socket reports when the other process exits. A user may pause a terminal or
+# suspend the program (Ctrl-Z) in the middle of a frame. That ties up at most one message, and the number of links is
+# limited.
 LOCAL_TIMING = Timing(ping_s=None, stall_s=None, frame_s=None)
 
 
 class Deadlines:
-    """The deadlines of a connection that was opened at `now`.
+    """Tracks the timeouts and pings of a connection that was opened at `now`.
 
-    A HELLO and each frame must be complete in time, so that nobody can occupy a link with one byte a second. Pings
-    measure the round trip, and show that an idle link works. If this process was suspended, silence of the other side
-    proves nothing: all deadlines move by that time plus a moment to read what has arrived.
+    The HELLO and each frame must be completed in time, so that a peer cannot occupy a link by sending one byte per
+    second. Pings measure the round trip time and show that an idle link works. If this process was suspended, the
+    peer's silence proves nothing, so all deadlines are extended by that time plus a moment to read what has arrived.
     """
 
     def __init__(self, timing: Timing, now: float) -> None:
@@ -368,53 +375,56 @@ class Deadlines:
         self._timing = timing
         self._hello_due: float | None = now + timing.hello_s
         self._frame_due: float | None = None
-        self._slept_s = 0.0  # time suspended since the last received bytes
-        self._looked_at = now
+        self._suspended_s = 0.0  # time suspended since the last received bytes
+        self._checked_at = now
         self._pinged_at = now
         self._pings_count = 0
-        self._unanswered: dict[bytes, float] = {}  # when each ping was sent, the oldest first
+        self._unanswered: dict[bytes, float] = {}  # when each ping was sent, oldest first
 
     def heard(self, now: float, *, mid_frame: bool, completed: bool) -> None:
-        """Bytes arrived. `completed`: they ended a frame. `mid_frame`: the last frame is incomplete."""
-        self.heard_at, self._slept_s = now, 0.0
-        self._looked_at = now
+        """Update the deadlines after bytes were received.
+
+        `completed` is true if they completed a frame, and `mid_frame` if the last frame is still incomplete.
+        """
+        self.heard_at, self._suspended_s = now, 0.0
+        self._checked_at = now
         if not mid_frame or self._timing.frame_s is None:
             self._frame_due = None
         elif self._frame_due is None or completed:
             self._frame_due = now + self._timing.frame_s
 
     def greeted(self) -> None:
-        """The HELLO arrived; from now on, silence is limited."""
+        """Record that the peer's HELLO arrived. From now on the silence timeout applies instead."""
         self._hello_due = None
 
     def ponged(self, token: bytes, now: float) -> None:
-        """A PONG arrived. It is ignored unless it answers one of the last pings."""
+        """Record the round trip time for a received PONG. It is ignored unless it matches a recent ping."""
         sent_at = self._unanswered.pop(token, None)
         if sent_at is not None:
             self.trips.took(max(0.0, now - sent_at))
 
     def next(self) -> float | None:
-        """The time of the next deadline, or None."""
+        """Return the time of the next deadline or ping, or None if there is none."""
         dues = [due for due in (self._hello_due, self._frame_due) if due is not None]
         if self._hello_due is None and self._timing.ping_s is not None:
             dues += [self._next_ping(self._timing.ping_s), self._silent_due]
         return min(dues, default=None)
 
     def missed(self, now: float) -> str:
-        """The deadline that the other side missed by `now`, in words; empty if none."""
-        due, looked_at, self._looked_at = self.next(), self._looked_at, now
-        if due is not None and (late_s := now - max(due, looked_at)) > _SLEPT_S:
-            self._sleep(late_s + _SLEPT_S)  # plus a moment to read what arrived meanwhile
+        """Return a description of the deadline that the peer has missed by `now`, or "" if it has missed none."""
+        due, checked_at, self._checked_at = self.next(), self._checked_at, now
+        if due is not None and (late_s := now - max(due, checked_at)) > _SUSPENDED_S:
+            self._extend_deadlines(late_s + _SUSPENDED_S)  # plus a moment to read what arrived in the meantime
         if self._hello_due is not None and now >= self._hello_due:
             return f"no HELLO within {self._timing.hello_s:g} s"
         if self._frame_due is not None and now >= self._frame_due:
             return f"a frame took longer than {self._timing.frame_s:g} s"
         if self._hello_due is None and self._timing.ping_s is not None and now >= self._silent_due:
-            return f"nothing heard for {now - self.heard_at - self._slept_s:.0f} s"
+            return f"no response for {now - self.heard_at - self._suspended_s:.0f} s"
         return ""
 
     def ping(self, now: float) -> bytes | None:
-        """The payload of a PING to send now, or None."""
+        """Return the payload of a PING if one is due now, otherwise None."""
         ping_s = self._timing.ping_s
         if ping_s is None or self._hello_due is not None or now < self._next_ping(ping_s):
             return None
@@ -428,31 +438,34 @@ class Deadlines:
 
     @property
     def slow_s(self) -> float:
-        """What a slow round trip takes at present, as far as measured. A message that is arriving delays the next."""
+        """The estimated duration of a slow round trip, in seconds.
+
+        It is at least as long as the current frame has been arriving, since that frame delays the next message.
+        """
         began = self.heard_at if self._frame_due is None else self._frame_due - (self._timing.frame_s or 0.0)
         return max(self.trips.slow_s, self.heard_at - began)
 
     @property
     def _silent_due(self) -> float:
-        return self.heard_at + self._slept_s + self._timing.silent_s * patience(self.trips.slow_s)
+        return self.heard_at + self._suspended_s + self._timing.silent_s * patience(self.trips.slow_s)
 
     def _next_ping(self, ping_s: float) -> float:
         return min(max(self.heard_at, self._pinged_at) + ping_s, self._pinged_at + _RTT_EVERY * ping_s)
 
-    def _sleep(self, slept_s: float) -> None:
-        self._slept_s += slept_s
+    def _extend_deadlines(self, suspended_s: float) -> None:
+        self._suspended_s += suspended_s
         if self._hello_due is not None:
-            self._hello_due += slept_s
+            self._hello_due += suspended_s
         if self._frame_due is not None:
-            self._frame_due += slept_s
+            self._frame_due += suspended_s
 
 
 _INPUTS = {Kind.HELLO: Input.HELLO, Kind.GOODBYE: Input.GOODBYE}
-_CREDIT_MOST = 2**40
+_CREDIT_MAX = 2**40
 
 
 class Connection:
-    """One end of a link. Its attributes are read-only for callers."""
+    """The protocol state machine for one end of a link, without I/O. Callers must not modify its attributes."""
 
     def __init__(
         self,
@@ -464,19 +477,20 @@ class Connection:
         timing: Timing | None = None,
         judge: Callable[[Hello], str] = lambda hello: "",
     ) -> None:
-        """`hello` is this side's. The dialler's is queued at once; the listener takes over the dialler's purpose.
+        """Start a connection with this side's `hello`.
 
-        `judge` returns why the other side's HELLO is refused, or an empty text.
+        A dialler queues its HELLO immediately; a listener waits for the dialler's and adopts its `purpose`. `judge`
+        returns a reason to reject the peer's HELLO, or "" to accept it.
         """
         self.state = State.GREETING
-        self.hello: Hello | None = None  # theirs
+        self.hello: Hello | None = None  # the peer's
         self.ours, self._dialled, self._codecs, self._judge = hello, dialled, codecs, judge
         self.deadlines = Deadlines(timing or Timing(), now)
         self._terms: Terms | None = None
         self._codec: Codec | None = None
         self._events: list[Event] = []
         self._inbox = Inbox(self)
-        self._deaf = memoryview(bytearray(4096))
+        self._discard_buffer = memoryview(bytearray(4096))
         self._outbox = Outbox()
         self.exchanges = Exchanges(dialled=dialled)
         self._now = now
@@ -486,13 +500,13 @@ class Connection:
     # -- bytes in
 
     def receive_buffer(self) -> memoryview:
-        """Memory for the next bytes, never empty. `received` must follow."""
-        return self._inbox.buffer() if self.state in (State.GREETING, State.OPEN) else self._deaf
+        """Return a non-empty buffer to receive the next bytes into. The caller must call `received` next."""
+        return self._inbox.buffer() if self.state in (State.GREETING, State.OPEN) else self._discard_buffer
 
     def received(self, size: int, now: float) -> None:
-        """Process `size` received bytes. RemoteProtocolError: they violate the protocol; complete frames before that
-        count.
+        """Process `size` bytes that were received into `receive_buffer()`.
 
+        Raises RemoteProtocolError if they violate the protocol; complete frames before the violation still take effect.
         Bytes are ignored in the states CLOSING and CLOSED.
         """
         if self.state not in (State.GREETING, State.OPEN):
@@ -502,28 +516,29 @@ class Connection:
         try:
             self._inbox.received(size)
         except HelloRefused as error:
-            raise self._broken(str(error)) from error
+            raise self._protocol_error(str(error)) from error
         except ProtocolError as error:
-            stranger = "that is no node of dfs: " if self.state is State.GREETING else ""
-            raise self._broken(f"{stranger}{error}") from error
+            prefix = "it is not a dfs node: " if self.state is State.GREETING else ""
+            raise self._protocol_error(f"{prefix}{error}") from error
         completed = self._inbox.frames_count != count
         self.deadlines.heard(now, mid_frame=self._inbox.mid_frame, completed=completed)
 
     def receive_eof(self) -> None:
-        """The other side sends no more data. This ends the connection."""
+        """Handle the end of the peer's data by closing the connection and ending all exchanges."""
         self.state = move(self.state, Input.LOST)
         self._end_all()
 
     def events(self) -> list[Event]:
-        """The events since the last call, in order."""
+        """Return the events since the last call, in order."""
         events, self._events = self._events, []
         return events
 
     # -- bytes out
 
     def data_to_send(self, size_max: int = 512 * 1024) -> list[Piece]:
-        """Buffers to write now, in order; empty if there is nothing to send. They must not change until they are
-        written. No DATA frame is larger than `size_max`.
+        """Return the buffers to write to the socket now, in order, or an empty list if there is nothing to send.
+
+        They must not change until they are written. No DATA frame is larger than `size_max`.
         """
         frame_bytes_max = min(size_max, self._terms.send_frame_bytes_max) if self._terms else 0
         pieces, done = self._outbox.take(size_max, frame_bytes_max)
@@ -535,21 +550,21 @@ class Connection:
 
     @property
     def queued_bytes(self) -> int:
-        """The size of all queued messages. The caller limits it."""
+        """The total size of all queued messages. It is up to the caller to limit it."""
         return self._outbox.messages_bytes
 
     # -- time
 
     def next_deadline(self) -> float | None:
-        """The time at which `tick` is due, or None."""
+        """Return the time at which `tick` must next be called, or None if there is no deadline."""
         return self.deadlines.next() if self.state in (State.GREETING, State.OPEN) else None
 
     def tick(self, now: float) -> None:
-        """Check the deadlines and send a ping if one is due. RemoteProtocolError: the other side missed a deadline."""
+        """Check the deadlines and queue a ping if one is due. Raises RemoteProtocolError if the peer missed one."""
         if self.state not in (State.GREETING, State.OPEN):
             return
         if reason := self.deadlines.missed(now):
-            raise self._broken(reason)
+            raise self._protocol_error(reason)
         if token := self.deadlines.ping(now):
             self._outbox.add_urgent(encode_frame(Kind.PING, token))
 
@@ -557,13 +572,13 @@ class Connection:
 
     @property
     def requests_free(self) -> bool:
-        """Whether the other side accepts another request."""
+        """Whether another request can be sent without exceeding the peer's limit on concurrent requests."""
         return self._terms is not None and self.exchanges.ours_count < self._terms.send_requests_max
 
     def send_request(self, message: msgspec.Struct, *, last: bool) -> OpenExchange:
-        """Send a request. `last`: no bytes follow from this side.
+        """Queue a request and return its exchange. Set `last` if no data will follow from this side.
 
-        LocalProtocolError: not OPEN, or too many requests.
+        Raises LocalProtocolError if the connection is not OPEN, or too many requests are open.
         """
         if self._terms is None or not self.requests_free:
             raise LocalProtocolError("no further request can be sent on this link now")
@@ -573,11 +588,14 @@ class Connection:
         return exchange
 
     def send_reply(self, exchange: OpenExchange, message: msgspec.Struct, *, last: bool) -> None:
-        """Send the reply. `last`: no bytes follow, and the exchange ends. Does nothing if it has ended already."""
+        """Queue the reply to a request. Does nothing if the exchange has already ended.
+
+        If `last` is set, no data follows and the exchange ends.
+        """
         if exchange.over:
             return
         if exchange.ours or exchange.replied:
-            raise LocalProtocolError("a request is answered once, by the side that was asked")
+            raise LocalProtocolError("a request can be answered only once, and only by its responder")
         payload = self._encode(message)
         exchange.replied = True
         self._send_message(MessageFlag.REPLY | (LAST if last else 0), exchange.id, payload)
@@ -585,11 +603,11 @@ class Connection:
             self._end(exchange)
 
     def send_interim(self, exchange: OpenExchange, message: msgspec.Struct) -> bool:
-        """Send a message before the reply. False: there is no credit, and nothing was sent."""
+        """Queue an interim message for a request. Returns False if flow control credit is lacking."""
         if exchange.over:
             return True
         if exchange.ours:
-            raise LocalProtocolError("only the side that was asked sends interim messages")
+            raise LocalProtocolError("only the responder may send interim messages")
         if exchange.outgoing.credit <= 0:
             return False
         payload = self._encode(message)
@@ -598,13 +616,13 @@ class Connection:
         return True
 
     def send_one_way(self, message: msgspec.Struct) -> None:
-        """Send a message without a reply."""
+        """Queue a one-way message, which gets no reply."""
         self._send_message(MessageFlag.ONE_WAY, 0, self._encode(message))
 
     def send_data(self, exchange: OpenExchange, data: memoryview, *, last: bool) -> None:
-        """Queue the next data of this side's stream. StreamDrained or ExchangeOver follows.
+        """Queue the next data of this side's stream. A StreamDrained or ExchangeOver event follows.
 
-        Does nothing after the end.
+        Does nothing if the exchange has ended.
         """
         if exchange.over:
             return
@@ -614,7 +632,7 @@ class Connection:
         self._outbox.add_stream(exchange)
 
     def send_reset(self, exchange: OpenExchange, message: msgspec.Struct | None) -> None:
-        """End the exchange early, with the reason. Does nothing if it has ended already."""
+        """Abort the exchange, sending `message` as the reason. Does nothing if it has already ended."""
         if exchange.over:
             return
         payload = b"" if message is None else self._encode(message)
@@ -623,7 +641,7 @@ class Connection:
         self._end(exchange)
 
     def send_goodbye(self, reason: str) -> None:
-        """Close the connection after all queued messages. Open exchanges end at once. Idempotent."""
+        """Queue a GOODBYE after all queued messages, and end all open exchanges immediately. Idempotent."""
         if self.state in (State.GREETING, State.OPEN):
             self.state = move(self.state, Input.CLOSE)
             self._outbox.drop_streams()
@@ -632,9 +650,9 @@ class Connection:
             self._end_all()
 
     def send_credit(self, exchange: OpenExchange) -> None:
-        """Return credit for consumed data if it is enough for a frame.
+        """Grant the peer flow control credit for data that was read, once enough has accumulated for a CREDIT frame.
 
-        Call it after reading from the incoming stream.
+        Call this after reading from the incoming stream.
         """
         if not exchange.over and (due := exchange.incoming.credit_due()):
             self._outbox.add_urgent(encode_frame(Kind.CREDIT, encode_credit(due), id_=exchange.id))
@@ -642,25 +660,28 @@ class Connection:
     # -- received frames (`streams.FrameSink`)
 
     def header_came(self, header: Header) -> Incoming | None:
-        """Check a frame by its header. Returns the stream of a DATA frame."""
+        """Validate a frame's header. For a DATA frame of an open exchange, return the stream that receives it."""
         kind = header.kind
-        move(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check: the complete frame changes the state
+        move(self.state, _INPUTS.get(kind, Input.FRAME))  # only a check; the complete frame changes the state
         if kind == Kind.MESSAGE and header.size > self.ours.message_bytes_max:
-            raise RemoteProtocolError(f"a message of {header.size} bytes, at most {self.ours.message_bytes_max}")
+            raise RemoteProtocolError(f"a message of {header.size} bytes exceeds {self.ours.message_bytes_max}")
         if kind != Kind.DATA:
             return None
         if header.size > self.ours.frame_bytes_max:
-            raise RemoteProtocolError(f"a DATA frame of {header.size} bytes, at most {self.ours.frame_bytes_max}")
+            raise RemoteProtocolError(f"a DATA frame of {header.size} bytes exceeds {self.ours.frame_bytes_max}")
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return None
         if exchange.ours and not exchange.replied:
-            raise RemoteProtocolError("data before the reply")
+            raise RemoteProtocolError("it sent data before the reply")
         exchange.incoming.begin_frame(header.size, last=bool(header.flags & END))
         return exchange.incoming
 
     def data_landed(self, header: Header, *, whole: bool, moved: bool) -> None:
-        """Data of a DATA frame was received."""
+        """Handle received payload of a DATA frame.
+
+        `whole` is true if the frame is now complete, and `moved` if the stream's reader can continue.
+        """
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
@@ -671,12 +692,12 @@ class Connection:
             self._events.append(StreamMoved(exchange))
 
     def frame_came(self, header: Header, payload: memoryview) -> None:
-        """A complete frame other than DATA was received."""
+        """Handle a complete received frame of any kind except DATA."""
         kind = header.kind
         if kind == Kind.MESSAGE:
-            self._message_came(header, payload)
+            self._on_message(header, payload)
         elif kind == Kind.CREDIT:
-            self._credit_came(header, decode_credit(payload))
+            self._on_credit(header, decode_credit(payload))
         elif kind == Kind.PING:
             self._outbox.add_pong(encode_frame(Kind.PONG, bytes(payload)))
         elif kind == Kind.PONG:
@@ -688,14 +709,14 @@ class Connection:
                 self._events.append(ResetReceived(exchange, message))
                 self._end(exchange)
         elif kind == Kind.HELLO:
-            self._hello_came(payload)
+            self._on_hello(payload)
         else:
             self.state = move(self.state, Input.GOODBYE)
             self._inbox.stop()
             self._events.append(GoodbyeReceived(bytes(payload).decode("utf-8", "replace")))
             self._end_all()
 
-    def _hello_came(self, payload: memoryview) -> None:
+    def _on_hello(self, payload: memoryview) -> None:
         theirs = decode_hello(payload)
         self.state = move(self.state, Input.HELLO)
         dialler, listener = (self.ours, theirs) if self._dialled else (theirs, self.ours)
@@ -710,44 +731,44 @@ class Connection:
             self._outbox.add_message(encode_frame(Kind.HELLO, encode_hello(self.ours)))
         self._events.append(HelloReceived(theirs, terms))
 
-    def _message_came(self, header: Header, payload: memoryview) -> None:
+    def _on_message(self, header: Header, payload: memoryview) -> None:
         flag, last = header.flags & ~LAST, bool(header.flags & LAST)
         if flag == MessageFlag.ONE_WAY:
             self._events.append(OneWayReceived(self._decode(payload)))
             return
         if flag == MessageFlag.REQUEST:
-            self._request_came(header.id, self._decode(payload), last=last)
+            self._on_request(header.id, self._decode(payload), last=last)
             return
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
         if not exchange.ours:
-            raise RemoteProtocolError("a reply to its own request")
+            raise RemoteProtocolError("it sent a reply to its own request")
         if flag == MessageFlag.INTERIM:
             exchange.incoming.message_came(header.size)
             self._events.append(InterimReceived(exchange, self._decode(payload), header.size))
             return
         if exchange.replied:
-            raise RemoteProtocolError("a second reply to one request")
+            raise RemoteProtocolError("it sent a second reply to one request")
         exchange.replied = True
         self._events.append(ReplyReceived(exchange, self._decode(payload)))
         if last:
             exchange.incoming.ending = exchange.incoming.ended = True
             self._end(exchange)
 
-    def _request_came(self, id_: int, message: msgspec.Struct, *, last: bool) -> None:
+    def _on_request(self, id_: int, message: msgspec.Struct, *, last: bool) -> None:
         if self.exchanges.theirs_count >= self.ours.requests_max:
-            raise RemoteProtocolError(f"more than {self.ours.requests_max} requests at once")
+            raise RemoteProtocolError(f"it sent more than {self.ours.requests_max} concurrent requests")
         exchange = self.exchanges.open_theirs(id_, *self._streams(ours=False, last=last))
         self._events.append(RequestReceived(exchange, message))
 
-    def _credit_came(self, header: Header, size: int) -> None:
+    def _on_credit(self, header: Header, size: int) -> None:
         exchange = self.exchanges.find(header.id)
         if exchange is None:
             return
         exchange.outgoing.credit += size
-        if exchange.outgoing.credit > _CREDIT_MOST:
-            raise RemoteProtocolError("too much credit")
+        if exchange.outgoing.credit > _CREDIT_MAX:
+            raise RemoteProtocolError("it granted too much credit for a stream")
         self._outbox.add_stream(exchange)
         self._events.append(CreditReceived(exchange))
 
@@ -780,7 +801,7 @@ class Connection:
             raise LocalProtocolError(f"no message can be sent while {self.state.name}")
         payload = self._codec.encode(message)
         if len(payload) > self._terms.send_message_bytes_max:
-            raise LocalProtocolError(f"the other side accepts no message of {len(payload)} bytes")
+            raise LocalProtocolError(f"a message of {len(payload)} bytes exceeds the other side's limit")
         return payload
 
     def _decode(self, payload: memoryview) -> msgspec.Struct:
@@ -790,6 +811,6 @@ class Connection:
     def _send_message(self, flags: int, id_: int, payload: bytes) -> None:
         self._outbox.add_message(encode_frame(Kind.MESSAGE, payload, flags=flags, id_=id_))
 
-    def _broken(self, reason: str) -> RemoteProtocolError:
+    def _protocol_error(self, reason: str) -> RemoteProtocolError:
         self.send_goodbye(reason)
         return RemoteProtocolError(reason)

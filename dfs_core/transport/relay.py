@@ -1,11 +1,11 @@
-"""Relays: members that cannot reach each other talk through one that both reach (docs/protocol.md, "Relays").
+"""Relays: two members that cannot reach each other connect through a third (docs/protocol.md, "Relays").
 
-Home routers let nobody in, so two nodes behind such routers can only dial out. Each of them has a link to a third
-member, which passes bytes between two exchanges. Inside, the two nodes use TLS as on a connection of their own: the
-third one sees only sealed records, and how many there are.
+Home routers block incoming connections, so two nodes behind such routers can only dial out. Each of them has a link to
+a third member, which forwards bytes between two exchanges to form a tunnel. Inside the tunnel the two nodes use TLS as
+on a direct connection, so the relay sees only encrypted records and their number.
 
-A member relays for other members only, and only over links of its own, so relays form no chains. Each stream has a
-small window, and the number of relays is limited, so a slow node costs little memory.
+A member relays only for other members, and only over its own direct links, so relays never form chains. Each stream has
+a small window and the number of tunnels is limited, so a slow node costs little memory.
 """
 
 from __future__ import annotations
@@ -25,34 +25,35 @@ from dfs_core.model.ids import NodeId
 from dfs_core.transport.exchange import Exchange, Handler
 from dfs_core.transport.link import Link
 
-_PROTOCOL = 6  # the first version with relays
+_PROTOCOL = 6  # the first protocol version with relays
 _BLOCK_BYTES = 64 * KIB
-_BUFFER_BYTES = 32 * KIB  # of the system, on each side of a relayed connection: a heartbeat waits for what is in it
+_BUFFER_BYTES = 32 * KIB  # kernel buffer at each end of a tunnel; small, since a heartbeat queues behind it
 _log = logging.getLogger(__name__)
 
 
 def relays(link: Link) -> bool:
-    """Whether the node at the other end of this link can relay, or be reached through a relay."""
+    """Return whether `link` is direct and open, and its peer's protocol version supports relaying."""
     return link.via is None and not link.ended and link.hello.protocol_max >= _PROTOCOL
 
 
 async def open_way(link: Link, node: NodeId) -> Exchange:
-    """Have the other end of `link` pass bytes to `node` and back: the two streams of the returned exchange.
+    """Open a tunnel to `node` through the peer of `link`. The streams of the returned exchange carry the bytes.
 
-    PeerUnreachable: it does not reach `node` either. NotAllowed: it relays for too many. PeerTimeout.
+    Raises PeerUnreachable if the peer cannot reach `node` either, NotAllowed if it already relays too many connections,
+    and PeerTimeout if it does not reply in time.
     """
     exchange = await link.open(Relay(node.digest), timeout_s=HELLO_TIMEOUT_S)
     exchange.narrow(RELAY_WINDOW_BYTES)
     try:
         await exchange.reply(timeout_s=HELLO_TIMEOUT_S)
     except BaseException:
-        await exchange.reset(Cancelled("no longer wanted"))
+        await exchange.reset(Cancelled("the request was cancelled"))
         raise
     return exchange
 
 
 class RelayServer:
-    """Answers requests for relays: passes bytes on, or accepts them for this node."""
+    """Handles `Relay` requests: forwards the tunnel to its target node, or accepts it if this node is the target."""
 
     def __init__(
         self,
@@ -61,14 +62,15 @@ class RelayServer:
         link_to: Callable[[NodeId], Link | None],
         accept: Callable[[Exchange], Coroutine[Any, Any, None]],
     ) -> None:
-        """`handler` answers all other requests. `accept(exchange)` serves a node that has reached this one through a
-        relay, until it has gone.
+        """`handler` handles all other requests, and `link_to` looks up this node's link to a member.
+
+        `accept(exchange)` serves a tunnel that ends at this node, and returns when it closes.
         """
         self._handler, self._here, self._link_to, self._accept = handler, here, link_to, accept
-        self._relayed: Counter[NodeId | None] = Counter()  # for whom
+        self._relayed: Counter[NodeId | None] = Counter()  # open tunnels by requesting member
 
     async def handle(self, exchange: Exchange) -> None:
-        """Answer a request from a link."""
+        """Handle a request from a link: serve it if it is `Relay`, otherwise pass it to the handler."""
         request = exchange.request
         if not isinstance(request, Relay):
             await self._handler(exchange)
@@ -76,22 +78,22 @@ class RelayServer:
             exchange.narrow(RELAY_WINDOW_BYTES)
             await self._accept(exchange)
         else:
-            await self._pass_on(exchange, NodeId(request.node))
+            await self._forward(exchange, NodeId(request.node))
 
-    async def _pass_on(self, exchange: Exchange, node: NodeId) -> None:
-        asker, link = exchange.link.peer, self._link_to(node)
+    async def _forward(self, exchange: Exchange, node: NodeId) -> None:
+        requester, link = exchange.link.peer, self._link_to(node)
         if link is None or not relays(link):
-            raise PeerUnreachable(str(node), "this node has no link of its own to it, or it knows no relays")
-        if self._relayed.total() >= RELAYS_MAX or self._relayed[asker] >= RELAYS_PER_MEMBER:
-            raise NotAllowed("there are too many relays")
-        self._relayed[asker] += 1
+            raise PeerUnreachable(str(node), "the relay has no direct connection to it, or it is too old for relaying")
+        if self._relayed.total() >= RELAYS_MAX or self._relayed[requester] >= RELAYS_PER_MEMBER:
+            raise NotAllowed("too many relayed connections are open")
+        self._relayed[requester] += 1
         try:
             async with await open_way(link, node) as onward:
                 exchange.narrow(RELAY_WINDOW_BYTES)
                 await exchange.respond(Done())
                 await both(_copy(exchange, onward), _copy(onward, exchange))
         finally:
-            self._relayed[asker] -= 1
+            self._relayed[requester] -= 1
 
 
 async def _copy(source: Exchange, target: Exchange) -> None:
@@ -101,7 +103,7 @@ async def _copy(source: Exchange, target: Exchange) -> None:
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Two connected sockets: one for `join_socket`, the other one for whoever wants a connection."""
+    """Return two connected sockets: the first for `bridge_socket`, the second for the user of the tunnel."""
     near, far = socket.socketpair()
     for each in (near, far):
         each.setblocking(False)
@@ -110,9 +112,9 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 async def join_socket(exchange: Exchange, near: socket.socket, *, asked: bool) -> None:
-    """Pass bytes between the streams of `exchange` and a socket until they end, and close the socket.
+    """Copy bytes in both directions between the streams of `exchange` and a socket until they end, then close it.
 
-    `asked`: this side has answered the request.
+    `is_responder` is true if this side received the exchange's request.
     """
     loop = asyncio.get_running_loop()
 
@@ -134,13 +136,14 @@ async def join_socket(exchange: Exchange, near: socket.socket, *, asked: bool) -
         near.close()
 
 
-async def both(there: Coroutine[Any, Any, None], back: Coroutine[Any, Any, None]) -> None:
-    """Run both directions: from the side that sent the request, and from the one that answered it.
+async def both(forward: Coroutine[Any, Any, None], back: Coroutine[Any, Any, None]) -> None:
+    """Run the two copy loops of a tunnel concurrently: `forward` from the requester, `back` from the responder.
 
-    The exchange ends with the second one: nothing more arrives in the first. If one fails, the other ends, too.
+    This returns when `back` finishes, since that ends the exchange and nothing more can arrive for `forward`. If either
+    fails, the other is cancelled.
     """
     loop = asyncio.get_running_loop()
-    sending, answering = loop.create_task(there), loop.create_task(back)
+    sending, answering = loop.create_task(forward), loop.create_task(back)
     try:
         done, _ = await asyncio.wait((sending, answering), return_when=asyncio.FIRST_COMPLETED)
         if sending in done:

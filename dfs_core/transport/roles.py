@@ -1,8 +1,8 @@
-"""Checks which role may send a message. Each message class names its `senders`; by default there are none.
+"""Authorize messages by the sender's role. Each message class lists its allowed `senders`; the default is none.
 
-The role is that of the other side of the link: the one in the member list for its certificate, `local` for a program of
-the same user on the control socket, `joiner` without a certificate, `recovery` for the owner of the recovery sheet.
-Replies are not checked: they only answer requests of this side.
+The role of a link's peer is the one that the member list gives for its certificate, `local` for a program of the same
+user on the control socket, `joiner` for a peer without a certificate, or `recovery` for the owner of the recovery
+sheet. Replies are not checked, since they only respond to this side's own requests.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from dfs_core.encoding.control_messages import Invite
 from dfs_core.encoding.message import LOCAL
 from dfs_core.encoding.messages import senders_of
 
-RECOVERY = "recovery"  # the owner of the recovery sheet, who can prove the key of the recovery authority
+RECOVERY = "recovery"  # the owner of the recovery sheet, which holds the recovery authority's private key
 
 
 def refusal(role: str, message: msgspec.Struct) -> str:
-    """Why this role may not send this message; empty if it may."""
+    """Return why a peer with this role may not send this message, or "" if it may."""
     if role == "operator" and senders_of(type(message)) == LOCAL:
         return f"{type(message).__name__} is not for operators: run this command on the machine of a full node"
     if role not in senders_of(type(message)):

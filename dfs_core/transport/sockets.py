@@ -1,8 +1,9 @@
-"""Sockets: opening connections, and moving bytes between an asyncio transport and a `protocol.Connection`.
+"""Socket I/O: open connections, and move bytes between an asyncio transport and a `protocol.Connection`.
 
-Data is received directly into the memory that the connection names. While the transport's buffer is full, nothing is
-taken from the connection, so a slow peer costs one such buffer. If messages pile up because the other side does not
-read, this side stops reading, too. OSError and ssl.SSLError are converted to reasons or to errors of dfs here.
+Data is received directly into the buffer that the connection provides. While the transport's write buffer is full,
+nothing more is taken from the connection, so a slow peer costs only one such buffer. If messages pile up because the
+other side does not read, this side stops reading too. This module converts OSError and ssl.SSLError into readable
+reasons or dfs errors.
 """
 
 from __future__ import annotations
@@ -26,19 +27,20 @@ from dfs_core.errors import NodeNotRunning, NotAllowed, PeerUnreachable, RemoteP
 from dfs_core.limits import ADDRESSES_MAX, HELLO_BYTES_MAX, SEND_QUEUE_BYTES_MAX
 from dfs_core.transport.protocol import Connection, Event, Piece
 
-_WRITE_HIGH_BYTES = 1024 * 1024  # the transport's buffer; one write may exceed it by as much
-_WRITE_BYTES = 512 * 1024  # taken from the connection at once
+_WRITE_HIGH_BYTES = 1024 * 1024  # limit of the transport's write buffer; one write may exceed it by as much again
+_WRITE_BYTES = 512 * 1024  # taken from the connection per write
 
-# The same for links between nodes, and the limit for the system's buffer: a heartbeat waits for what is in them.
+# Replaces both limits on links between nodes, and also limits unsent data in the kernel. It is small because a
+# heartbeat queues behind whatever is buffered.
 AHEAD_BYTES = 32 * 1024
-_JOIN_BYTES_MAX = 4096  # smaller pieces are joined: one write, one TLS record
+_JOIN_BYTES_MAX = 4096  # smaller pieces are joined into one write, and so into one TLS record
 FLUSH_S = 2.0  # time to send a GOODBYE
 
 
 class Wire(asyncio.BufferedProtocol):
-    """The asyncio protocol of one socket.
+    """The asyncio protocol that connects one socket to a `protocol.Connection`.
 
-    Bytes that arrive before `start` are kept; there is room for a HELLO but not for a flood.
+    Bytes that arrive before `start` are buffered, up to the size of a HELLO; a peer that sends more is disconnected.
     """
 
     def __init__(self) -> None:
@@ -65,13 +67,16 @@ class Wire(asyncio.BufferedProtocol):
         on_events: Callable[[list[Event]], None],
         on_closed: Callable[[str], None],
     ) -> None:
-        """Connect both sides. `on_events` gets all events, `on_closed` the reason at the end, once."""
+        """Start moving bytes between `transport` and `connection`.
+
+        `on_events` receives all protocol events. `on_closed` is called once, with the reason, when the socket closes.
+        """
         self._transport, self._connection = transport, connection
         self._on_events, self._on_closed = on_events, on_closed
         self._encrypted = transport.get_extra_info("ssl_object") is not None
         transport.set_write_buffer_limits(high=_WRITE_HIGH_BYTES)
-        _send_far(transport.get_extra_info("socket"))
-        if self.reason is not None:  # lost before it began
+        _enlarge_send_buffer(transport.get_extra_info("socket"))
+        if self.reason is not None:  # the socket was already lost
             self._close_connection(self.reason)
             return
         early, self._early_bytes = bytes(self._early[: self._early_bytes]), 0
@@ -85,25 +90,25 @@ class Wire(asyncio.BufferedProtocol):
         self._arm()
 
     def send_urgently(self) -> None:
-        """This is a link between nodes: its messages pass bulk data, which has connections of its own."""
+        """Tune the socket for low latency, so that messages between nodes overtake the chunk data on lanes."""
         if self._transport is not None:
             self._write_bytes = AHEAD_BYTES
             self._transport.set_write_buffer_limits(high=AHEAD_BYTES)
-            _come_first(self._transport.get_extra_info("socket"))
+            _prioritise(self._transport.get_extra_info("socket"))
 
     # -- called by asyncio
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Does nothing: `start` gets the transport."""
+        """Do nothing, since the transport is passed to `start`."""
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        """Memory for the next bytes."""
+        """Return the buffer into which asyncio receives the next bytes."""
         if self._connection is None:
             return self._early[self._early_bytes :]
         return self._connection.receive_buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Bytes were received."""
+        """Process `nbytes` bytes that asyncio received into the buffer from `get_buffer`."""
         self.received_bytes += nbytes
         if self._connection is not None:
             self._received(self._connection, nbytes)
@@ -117,40 +122,40 @@ class Wire(asyncio.BufferedProtocol):
         """Let asyncio close the transport: half-closed links are not supported."""
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The socket was closed."""
+        """End the connection and report the reason, because the socket was closed."""
         self._close_connection(_reason_of(exc))
 
     def pause_writing(self) -> None:
-        """The transport's buffer is full."""
+        """Stop writing, because the transport's write buffer is full."""
         self._paused_writing = True
 
     def resume_writing(self) -> None:
-        """The transport's buffer has room again."""
+        """Resume writing, because the transport's write buffer has drained."""
         self._paused_writing = False
         self.pump()
 
     # -- called by the link
 
     def pump(self) -> None:
-        """Write queued data in the next turn of the loop, so that small frames are joined."""
+        """Schedule writing the queued data for the next loop iteration, so that small frames are coalesced."""
         if not self._pumping:
             self._pumping = True
             self._loop.call_soon(self._pump)
 
     def close(self, reason: str) -> None:
-        """Send a GOODBYE and close, after a moment to send it. Received data is ignored from now on."""
+        """Send a GOODBYE and close the socket, allowing FLUSH_S to flush. Received data is ignored from now on."""
         if self.reason is not None or self._connection is None or self._transport is None:
             self.abort(reason)
             return
         self.reason = reason
         self._connection.send_goodbye(reason)
-        for piece in _joined(self._connection.data_to_send(SEND_QUEUE_BYTES_MAX)):
+        for piece in _join_small(self._connection.data_to_send(SEND_QUEUE_BYTES_MAX)):
             self._write(self._transport, piece)
         self._transport.close()
         self._loop.call_later(FLUSH_S, self._transport.abort)
 
     def abort(self, reason: str) -> None:
-        """Close at once."""
+        """Close the socket immediately, without a GOODBYE."""
         if self.reason is None:
             self.reason = reason
         if self._transport is not None:
@@ -182,7 +187,7 @@ class Wire(asyncio.BufferedProtocol):
         while not (self._paused_writing or transport.is_closing()) and (
             pieces := connection.data_to_send(self._write_bytes)
         ):
-            for piece in _joined(pieces):
+            for piece in _join_small(pieces):
                 self._write(transport, piece)
         self._emit(connection)
         if self._paused_reading and connection.queued_bytes <= SEND_QUEUE_BYTES_MAX // 2:
@@ -236,22 +241,22 @@ class Wire(asyncio.BufferedProtocol):
             on_closed(self.reason)
 
 
-_THIN_LINEAR_TIMEOUTS = 16  # of Linux: a message that is lost twice is sent again as soon as one that is lost once
+_THIN_LINEAR_TIMEOUTS = 16  # a Linux option: retransmit without exponential backoff
 _INTERACTIVE, _BULK = 0x48, 0x20  # DSCP AF21 and CS1, as OpenSSH uses them
 
 
-def _send_far(connection: socket.socket | None) -> None:
-    """Let the other process on this machine find much data when it wakes up: each time costs it some work."""
+def _enlarge_send_buffer(connection: socket.socket | None) -> None:
+    """Enlarge a Unix socket's send buffer, so that the receiving process wakes up less often for the same data."""
     if connection is not None and connection.family == socket.AF_UNIX:
         with contextlib.suppress(OSError):
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _WRITE_HIGH_BYTES)
 
 
-def _come_first(connection: socket.socket | None) -> None:
-    """Prepare the socket of a link for small, urgent messages on a slow line."""
+def _prioritise(connection: socket.socket | None) -> None:
+    """Set the TCP options that favour small, urgent messages on a slow network."""
     if connection is None or connection.family == socket.AF_UNIX:
         return
-    _mark(connection, _INTERACTIVE)
+    _set_dscp(connection, _INTERACTIVE)
     _set(connection, "TCP_NOTSENT_LOWAT", AHEAD_BYTES)
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
@@ -259,11 +264,11 @@ def _come_first(connection: socket.socket | None) -> None:
 
 
 def give_way(connection: socket.socket) -> None:
-    """Mark a connection for bulk data: routers and this system then send the packets of links first."""
-    _mark(connection, _BULK)
+    """Mark a socket's packets as bulk traffic (DSCP), so that routers and the kernel send other packets first."""
+    _set_dscp(connection, _BULK)
 
 
-def _mark(connection: socket.socket, dscp: int) -> None:
+def _set_dscp(connection: socket.socket, dscp: int) -> None:
     if connection.family == socket.AF_INET6:
         _set(connection, "IPV6_TCLASS", dscp, socket.IPPROTO_IPV6)
     else:
@@ -271,14 +276,14 @@ def _mark(connection: socket.socket, dscp: int) -> None:
 
 
 def _set(connection: socket.socket, name: str, value: int, level: int = socket.IPPROTO_TCP) -> None:
-    """Set an option where the system has it."""
+    """Set a socket option if this platform supports it, ignoring errors."""
     if hasattr(socket, name):
         with contextlib.suppress(OSError):
             connection.setsockopt(level, getattr(socket, name), value)
 
 
-def _joined(pieces: list[Piece]) -> list[Piece]:
-    """Join consecutive small pieces."""
+def _join_small(pieces: list[Piece]) -> list[Piece]:
+    """Concatenate runs of small buffers, so that they need fewer writes."""
     joined: list[Piece] = []
     run: list[Piece] = []
     for piece in pieces:
@@ -295,7 +300,7 @@ def _joined(pieces: list[Piece]) -> list[Piece]:
 
 
 def _reason_of(error: Exception | None) -> str:
-    """The reason for users."""
+    """Return a human-readable reason why a connection was closed. `error` is None after a clean close."""
     if error is None:
         return "the other side closed the connection"
     if isinstance(error, ssl.SSLError):
@@ -304,24 +309,24 @@ def _reason_of(error: Exception | None) -> str:
 
 
 def tls_reason(error: ssl.SSLError) -> str:
-    """The reason of a failed handshake, for users."""
+    """Return a human-readable reason for a failed TLS handshake."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return "its certificate is not in this node's member list"
     text = (error.reason or str(error)).replace("_", " ").lower()
     if "alert unknown ca" in text or "alert bad certificate" in text or "alert certificate unknown" in text:
         return "it does not have this node's certificate in its member list"
     if text in ("wrong version number", "http request", "record layer failure", "packet length too long"):
-        return f"that is no node of dfs: it does not use TLS ({text})"
+        return f"it is not a dfs node: it does not use TLS ({text})"
     return f"TLS: {text}"
 
 
 RESOLVE_TIMEOUT_S = 15.0  # resolvers try the next name server after five seconds
-_QUEUE_FULL_S = 0.01  # pause while the queue of connections is full
+_QUEUE_FULL_S = 0.01  # pause before retrying while the listen backlog is full
 TLS_SHUTDOWN_S = 2.0  # time for the other side to end TLS, after our GOODBYE
 
 
 def peer_uid(connection: socket.socket) -> int:
-    """The user id of the process at the other end of a Unix socket."""
+    """Return the user id of the process at the other end of a Unix socket."""
     if sys.platform == "darwin":
         credentials = connection.getsockopt(0, 0x001, 76)  # SOL_LOCAL, LOCAL_PEERCRED: struct xucred
         return int(struct.unpack_from("=II", credentials)[1])
@@ -330,8 +335,8 @@ def peer_uid(connection: socket.socket) -> int:
 
 
 def user_name(uid: int) -> str:
-    """The name of a user of this machine, or the number."""
-    import pwd  # only errors need it
+    """Return the name of the local user with this uid, or the uid as text if it has no name."""
+    import pwd  # imported late: only error messages need it
 
     try:
         return pwd.getpwuid(uid).pw_name
@@ -340,19 +345,21 @@ def user_name(uid: int) -> str:
 
 
 def owner_of(path: Path | str) -> str:
-    """The user to whom a file belongs."""
+    """Return the name of the user who owns a file."""
     return user_name(Path(path).stat().st_uid)
 
 
 async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Transport, Wire]:
-    """Connect to a Unix socket. NodeNotRunning: nobody answers. NotAllowed: it belongs to another user, whom only root
-    could reach. PeerUnreachable: this is root.
+    """Connect to a node's control socket.
+
+    Raises NodeNotRunning if no node is listening, and NotAllowed if the socket belongs to another user. Raises
+    PeerUnreachable if root connects to another user's node.
     """
     wire = Wire()
     try:
         async with awake(timeout_s):
-            connected = await _connected(str(path))
-            if (uid := peer_uid(connected)) != os.getuid():  # what root stored would then be in the way of the user
+            connected = await _connect_unix(str(path))
+            if (uid := peer_uid(connected)) != os.getuid():  # files created by root would get in that user's way
                 connected.close()
                 user = user_name(uid)
                 raise PeerUnreachable("the node", advised(f"it runs as {user}, not as root", RUN_AS(user=user)))
@@ -360,15 +367,15 @@ async def open_local(path: Path | str, *, timeout_s: float) -> tuple[asyncio.Tra
     except PermissionError as error:
         owner = owner_of(path)
         raise NotAllowed(
-            advised(f"{path} belongs to {owner}, who alone may control the node", RUN_AS(user=owner))
+            advised(f"{path} belongs to {owner}, and only that user may control the node", RUN_AS(user=owner))
         ) from error
     except (OSError, TimeoutError) as error:
         raise NodeNotRunning(str(path)) from error
     return transport, wire
 
 
-async def _connected(path: str) -> socket.socket:
-    """Connect a Unix socket. asyncio's own function would load all of TLS first."""
+async def _connect_unix(path: str) -> socket.socket:
+    """Connect to a Unix socket. asyncio's own function is avoided because it would first import all of TLS."""
     connecting = socket.socket(socket.AF_UNIX)
     try:
         connecting.setblocking(False)
@@ -376,7 +383,7 @@ async def _connected(path: str) -> socket.socket:
             try:
                 connecting.connect(path)
                 return connecting
-            except BlockingIOError:  # the queue of connections is full
+            except BlockingIOError:  # the listen backlog is full
                 await asyncio.sleep(_QUEUE_FULL_S)
     except BaseException:
         connecting.close()
@@ -388,12 +395,12 @@ async def open_tls(
 ) -> tuple[asyncio.Transport, Wire]:
     """Open a TCP connection and complete the TLS handshake.
 
-    All addresses of a host name are tried, each for `timeout_s`. PeerUnreachable (with `name`): no connection, no
-    handshake, or `context` does not accept the certificate.
+    Each address of `host` is tried for up to `timeout_s`. Raises PeerUnreachable, naming the peer as `name`, if
+    connecting or the handshake fails at all of them, for example because `context` rejects the certificate.
     """
     failed: dict[str, str] = {}
-    refused: ssl.SSLError | None = None  # the cause lets callers distinguish a wrong certificate
-    for address in await _resolved(host, port, name):
+    refused: ssl.SSLError | None = None  # chained as the cause, so that callers can detect a wrong certificate
+    for address in await _resolve(host, port, name):
         wire = Wire()
         try:
             async with awake(timeout_s):
@@ -403,7 +410,7 @@ async def open_tls(
                     port,
                     ssl=context,
                     server_hostname="",  # the key is checked instead of a name
-                    ssl_handshake_timeout=2 * timeout_s,  # `awake` ends it first, with a plain reason
+                    ssl_handshake_timeout=2 * timeout_s,  # our own timeout fires first, with a clearer reason
                     ssl_shutdown_timeout=TLS_SHUTDOWN_S,
                 )
         except ssl.SSLError as error:
@@ -411,18 +418,23 @@ async def open_tls(
         except TimeoutError:
             failed[address] = f"no connection within {timeout_s:g} s"
         except OSError as error:
-            failed[address] = _plain(error)
+            failed[address] = _error_text(error)
         else:
             return transport, wire
     reasons = list(failed.values())
-    said = reasons[0] if len(failed) == 1 else "; ".join(f"{address}: {reason}" for address, reason in failed.items())
-    raise PeerUnreachable(name, said) from refused
+    summary = (
+        reasons[0] if len(failed) == 1 else "; ".join(f"{address}: {reason}" for address, reason in failed.items())
+    )
+    raise PeerUnreachable(name, summary) from refused
 
 
 async def start_tls(
     connected: socket.socket, *, context: ssl.SSLContext, name: str, timeout_s: float
 ) -> tuple[asyncio.Transport, Wire]:
-    """Complete the TLS handshake over a Unix socket, which leads to a relay. Errors as for `open_tls`."""
+    """Perform the TLS handshake over a connected Unix socket that leads into a relay tunnel.
+
+    Raises PeerUnreachable, naming the peer as `name`, if the handshake fails or times out.
+    """
     wire = Wire()
     try:
         async with awake(timeout_s):
@@ -442,9 +454,9 @@ async def start_tls(
 
 
 async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> socket.socket:
-    """Open a TCP connection. PeerUnreachable (with `name`): no address answers."""
+    """Open a plain TCP connection. Raises PeerUnreachable, naming the peer as `name`, if no address responds."""
     failed = ""
-    for address in await _resolved(host, port, name):
+    for address in await _resolve(host, port, name):
         connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         connection.setblocking(False)
         try:
@@ -452,7 +464,7 @@ async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> s
                 await asyncio.get_running_loop().sock_connect(connection, (address, port))
         except OSError as error:  # includes TimeoutError
             connection.close()
-            failed = _plain(error)
+            failed = _error_text(error)
         except BaseException:
             connection.close()
             raise
@@ -461,37 +473,40 @@ async def open_socket(host: str, port: int, *, name: str, timeout_s: float) -> s
     raise PeerUnreachable(name, failed)
 
 
-async def _resolved(host: str, port: int, name: str) -> list[str]:
-    """The addresses of a host, best first. PeerUnreachable: it has none."""
+async def _resolve(host: str, port: int, name: str) -> list[str]:
+    """Resolve `host` to its IP addresses, best first. Raises PeerUnreachable if that fails."""
     with contextlib.suppress(ValueError):
-        return [str(ipaddress.ip_address(host))]  # without the thread pool, which slow lookups may occupy
+        return [str(ipaddress.ip_address(host))]  # skip the thread pool, which slow lookups may occupy
     try:
         async with awake(RESOLVE_TIMEOUT_S):
             found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except TimeoutError as error:
         raise PeerUnreachable(name, f"no name server answers for {host}") from error
     except OSError as error:
-        raise PeerUnreachable(name, _plain(error)) from error
-    return list(dict.fromkeys(_numeric(place) for *_, place in found))[:ADDRESSES_MAX]
+        raise PeerUnreachable(name, _error_text(error)) from error
+    return list(dict.fromkeys(_numeric(sockaddr) for *_, sockaddr in found))[:ADDRESSES_MAX]
 
 
-def _numeric(place: tuple[Any, ...]) -> str:
-    """The host of a socket address; for link-local IPv6 with its interface."""
-    host, scope = str(place[0]), place[3] if len(place) == 4 else 0
+def _numeric(sockaddr: tuple[Any, ...]) -> str:
+    """Return the IP address from a socket address tuple, with the interface appended for link-local IPv6."""
+    host, scope = str(sockaddr[0]), sockaddr[3] if len(sockaddr) == 4 else 0
     return f"{host}%{scope}" if scope and "%" not in host else host
 
 
-def _plain(error: OSError) -> str:
-    """The error without asyncio's copy of the address. Errors of the resolver have negative numbers."""
+def _error_text(error: OSError) -> str:
+    """Return the error's text without the address that asyncio adds to it.
+
+    Resolver errors have negative numbers, for which `os.strerror` has no text.
+    """
     plain = os.strerror(error.errno) if error.errno is not None and error.errno > 0 else error.strerror
     return plain or str(error)
 
 
 async def readable(connection: socket.socket) -> None:
     """Wait until the socket has data or was closed."""
-    loop, came = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_reader(connection, came.set)
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(connection, ready.set)
     try:
-        await came.wait()
+        await ready.wait()
     finally:
         loop.remove_reader(connection)

@@ -1,13 +1,13 @@
-"""The byte streams of an exchange, their flow control, and the parsing of frames; no I/O.
+"""The byte streams of an exchange, their credit-based flow control, and the frame parser. No I/O happens here.
 
-A sender may send as many bytes as it has credit for. The receiver's HELLO gives each stream its first credit, and
-CREDIT frames return what was read. Unread data is therefore bounded, and a slow reader slows only its own sender.
+A sender may send only as many bytes as it has credit for. The receiver's HELLO sets each stream's initial credit, and
+CREDIT frames grant more as data is read. Unread data is therefore bounded, and a slow reader slows only its own sender.
 
-    Outgoing   OPEN ──finish()──► ENDING ──last frame cut──► ENDED        anything ──drop()──► ENDED
-    Incoming   OPEN ──END header──► ENDING ──its payload landed──► ENDED
+    Outgoing   OPEN ──finish()──► ENDING ──last frame taken──► ENDED        any state ──drop()──► ENDED
+    Incoming   OPEN ──END header──► ENDING ──its payload received──► ENDED
 
-Data is received directly into the buffer that the reader offered. Without one, it is received into a buffer of at most
-one frame, which is queued when full. Pieces are never copied together.
+Data is received directly into the buffer that the reader offered. If there is none, it is received into a temporary
+buffer of at most one frame, which is queued when full. Queued pieces are never concatenated.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dfs_core.errors import LocalProtocolError, RemoteProtocolError
 
 
 class Outgoing:
-    """The stream of this side: one buffer at a time, cut into frames as credit allows."""
+    """The sending half of a byte stream. It holds one buffer at a time, and splits it into frames as credit allows."""
 
     def __init__(self, credit: int) -> None:
         self.credit = credit
@@ -30,33 +30,34 @@ class Outgoing:
 
     @property
     def pending(self) -> bool:
-        """Whether a part of the queued buffer is not sent yet."""
+        """Whether part of the queued buffer has not been sent yet."""
         return self._pending is not None
 
     @property
     def left(self) -> int:
-        """The number of bytes of the queued buffer that are not sent yet."""
+        """The number of bytes of the queued buffer that have not been sent yet."""
         return 0 if self._pending is None else len(self._pending)
 
     @property
     def finishing(self) -> bool:
-        """Whether the end was queued or sent, so that no more data may follow."""
+        """Whether the end of the stream was queued or sent, so that no more data may follow."""
         return self._finishing or self.ended
 
     @property
     def ready(self) -> bool:
-        """Whether `next_frame` can be called."""
+        """Whether a frame can be sent now: there is data and credit for it, or the end of the stream is due."""
         if self.ended:
             return False
         return self.credit > 0 if self._pending is not None else self._finishing
 
     def narrow(self, window: int) -> None:
-        """Send at most `window` bytes that the other side has not read."""
+        """Limit the data that is sent but not yet read by the peer to `window` bytes."""
         self.credit = min(self.credit, window)
 
     def queue(self, data: memoryview, *, last: bool) -> None:
-        """Send `data` next. It must not change while `pending`. LocalProtocolError: other data is pending, or the
-        stream ended.
+        """Queue `data` for sending, ending the stream after it if `last` is set. It must not change while `pending`.
+
+        Raises LocalProtocolError if other data is still pending or the stream has ended.
         """
         if self._pending is not None or self.finishing:
             raise LocalProtocolError("a stream accepts one buffer at a time, and none after its end")
@@ -65,7 +66,10 @@ class Outgoing:
         self._finishing = last
 
     def next_frame(self, size_max: int) -> tuple[memoryview, bool]:
-        """The next payload of at most `size_max` bytes, and whether it is the last. Call it only when `ready`."""
+        """Take the next frame's payload, of at most `size_max` bytes. Return it and whether it ends the stream.
+
+        Call this only when `ready` is true.
+        """
         if self._pending is None:
             self.ended = True
             return memoryview(b""), True
@@ -80,15 +84,15 @@ class Outgoing:
         return payload, self.ended
 
     def drop(self) -> None:
-        """Discard the rest, since it is no longer wanted."""
+        """Discard any unsent data and end the stream."""
         self._pending, self.ended = None, True
 
 
 class Incoming:
-    """The stream of the other side: received data that was not read yet, and memory for what follows."""
+    """The receiving half of a byte stream: data that has not been read yet, and the buffer for the next bytes."""
 
     def __init__(self, credit: int) -> None:
-        self.credit = credit  # what the other side may still send
+        self.credit = credit  # bytes that the other side may still send
         self._window = credit
         self._unreturned = 0  # read, but not returned as credit yet
         self._arrived: deque[memoryview] = deque()
@@ -102,16 +106,19 @@ class Incoming:
     # -- receiving
 
     def begin_frame(self, size: int, *, last: bool) -> None:
-        """A DATA header arrived. RemoteProtocolError: it exceeds the credit, or the stream has ended."""
+        """Account for the header of a DATA frame with `size` bytes of payload.
+
+        Raises RemoteProtocolError if the frame exceeds the sender's credit, or the stream has already ended.
+        """
         if self.ending:
-            raise RemoteProtocolError("data after the end of a stream")
+            raise RemoteProtocolError("it sent data after the end of a stream")
         if size > self.credit:
-            raise RemoteProtocolError(f"{size} bytes on a stream with credit for {self.credit}")
+            raise RemoteProtocolError(f"it sent {size} bytes on a stream with credit for {self.credit}")
         self.credit -= size
         self.ending = last
 
     def lend(self, remaining: int) -> memoryview:
-        """Memory for the next bytes of a frame with `remaining` missing bytes. Never empty."""
+        """Return a non-empty buffer for the next bytes of the current frame, of which `remaining` are still missing."""
         target = self._target
         if target is not None and self._filled < len(target):
             return target[self._filled : self._filled + remaining]
@@ -120,7 +127,7 @@ class Incoming:
         return self._spill[self._spilled :]
 
     def landed(self, size: int) -> bool:
-        """`size` bytes were received into the memory from `lend`. True: a waiting reader can continue."""
+        """Record that `size` bytes were written to `receive_buffer()`. Return whether a waiting reader can continue."""
         target = self._target
         if target is not None and self._filled < len(target):
             self._filled += size
@@ -134,7 +141,7 @@ class Incoming:
         return True
 
     def end_frame(self) -> bool:
-        """The frame is complete. True: it was the last one."""
+        """Mark the current frame as complete. Return whether it was the stream's last."""
         self.ended = self.ending
         return self.ended
 
@@ -147,11 +154,11 @@ class Incoming:
 
     @property
     def readable(self) -> bool:
-        """Whether `take` returns data, or the stream has ended."""
+        """Whether `take` would return data, or the stream has ended."""
         return bool(self._arrived) or self.ended or (self._spill is not None and self._spilled > 0)
 
     def take(self, size_max: int) -> bytes:
-        """Up to `size_max` received bytes; b"" if there are none. `ended` says whether more can follow."""
+        """Remove and return up to `size_max` received bytes, or b"" if there are none. Check `ended` for the end."""
         self._queue_spill()
         if not self._arrived:
             return b""
@@ -163,7 +170,10 @@ class Incoming:
         return bytes(first)
 
     def offer(self, target: memoryview) -> bool:
-        """Fill `target` with received data and with what follows. True: it is full, or the stream has ended."""
+        """Make `target` the reader's buffer: copy received data into it, and receive further data directly into it.
+
+        Returns whether it is already full or the stream has ended.
+        """
         if self._target is not None:
             raise LocalProtocolError("a stream has one reader at a time")
         self._queue_spill()
@@ -180,25 +190,28 @@ class Incoming:
 
     @property
     def filled(self) -> bool:
-        """Whether the offered buffer is full, or the stream has ended."""
+        """Whether the buffer passed to `offer` is full, or the stream has ended."""
         return self._target is None or self._filled == len(self._target) or self.ended
 
     @property
     def filled_bytes(self) -> int:
-        """The number of bytes in the offered buffer."""
+        """The number of bytes received so far into the buffer passed to `offer`."""
         return self._filled
 
     def withdraw(self) -> int:
-        """Stop filling the offered buffer. Returns the number of its bytes."""
+        """Stop filling the buffer passed to `offer`, and return the number of bytes in it."""
         self._target = None
         return self._filled
 
     def narrow(self, window: int) -> None:
-        """Accept at most `window` unread bytes from now on. Both sides must agree before data follows."""
+        """Limit unread data to `window` bytes. The sender must set the same limit before it sends data."""
         self.credit, self._window = min(self.credit, window), min(self._window, window)
 
     def credit_due(self) -> int:
-        """The credit to return now; 0 if it is too little for a frame, or no more data follows."""
+        """Return the credit to grant to the sender now, and count it as granted.
+
+        Returns 0 until more than half of the window has been read, and once the stream is ending.
+        """
         if self.ending or self._unreturned <= self._window // 2:
             return 0
         due, self._unreturned = self._unreturned, 0
@@ -208,43 +221,49 @@ class Incoming:
     # -- interim messages, which use the credit of the stream
 
     def message_came(self, size: int) -> None:
-        """An interim message of `size` bytes arrived. It needs some credit, and may exceed it once."""
+        """Charge an interim message of `size` bytes to the stream's credit.
+
+        The message may overdraw the credit. Raises RemoteProtocolError if no credit was left at all.
+        """
         if self.credit <= 0:
-            raise RemoteProtocolError("an interim message without credit")
+            raise RemoteProtocolError("it sent an interim message without credit")
         self.credit -= size
 
     def message_read(self, size: int) -> None:
-        """The interim message was read."""
+        """Record that an interim message of `size` bytes was read, so that its credit can be granted again."""
         self._unreturned += size
 
 
-# A larger buffer means more copying (the first bytes of a chunk arrive with its header), a smaller one more calls.
+# A larger buffer means more copying (a chunk's first bytes arrive with its header); a smaller one, more system calls.
 BUFFER_BYTES = 64 * 1024
 _SMALL_BYTES_MAX = BUFFER_BYTES - HEADER_BYTES
 
 
 class FrameSink(Protocol):
-    """Receives the frames of an `Inbox`, which is unusable after an exception from here."""
+    """The callbacks to which an `Inbox` delivers frames. If one of them raises, the inbox is unusable afterwards."""
 
     def header_came(self, header: Header) -> Incoming | None:
-        """Check a header before its payload arrives. For DATA, returns the stream, or None to discard the payload."""
+        """Validate a header before its payload arrives. For DATA, return the target stream, or None to discard it."""
         ...
 
     def frame_came(self, header: Header, payload: memoryview) -> None:
-        """A complete frame other than DATA. The payload is valid only during the call."""
+        """Handle a complete frame of any kind except DATA. The payload is valid only during the call."""
         ...
 
     def data_landed(self, header: Header, *, whole: bool, moved: bool) -> None:
-        """Data of a DATA frame was received. `whole`: the frame is complete. `moved`: its reader can continue."""
+        """Handle received payload of a DATA frame.
+
+        `whole` is true if the frame is now complete, and `moved` if the stream's reader can continue.
+        """
         ...
 
 
 class Inbox:
     """Parses received bytes into frames.
 
-    Headers and small payloads are received into one fixed buffer. DATA is received into the memory of its stream, and a
-    large message into memory of its own, which is allocated only after its header was accepted. At most one frame is
-    incomplete at any time.
+    Headers and small payloads are received into one fixed buffer. DATA payloads are received into their stream's
+    buffer. A large message gets a separate buffer, which is allocated only after its header was accepted. At most one
+    frame is incomplete at any time.
     """
 
     def __init__(self, sink: FrameSink) -> None:
@@ -252,19 +271,19 @@ class Inbox:
         self._view = memoryview(bytearray(BUFFER_BYTES))
         self._start = self._end = 0
         self._header: Header | None = None
-        self._stream: Incoming | None = None  # of the current DATA frame; None: it is discarded
+        self._stream: Incoming | None = None  # receives the current DATA frame; None if the frame is discarded
         self._message: memoryview | None = None  # the large message being received
         self._remaining = 0  # missing bytes of the current payload, if it is not received into the fixed buffer
         self._stopped = False
-        self.frames_count = 0  # completed
+        self.frames_count = 0  # complete frames so far
 
     @property
     def mid_frame(self) -> bool:
-        """Whether a frame is incomplete."""
+        """Whether a frame has been received only in part."""
         return self._header is not None or self._end > self._start
 
     def buffer(self) -> memoryview:
-        """Memory for the next bytes; never empty."""
+        """Return a non-empty buffer to receive the next bytes into."""
         if self._header is not None and self._start == self._end:
             if self._stream is not None:
                 return self._stream.lend(self._remaining)
@@ -273,9 +292,9 @@ class Inbox:
         return self._view[self._end :]
 
     def received(self, size: int) -> None:
-        """`size` bytes were received into the memory from `buffer`."""
+        """Parse `size` bytes that were received into `buffer()`, and deliver the frames to the sink."""
         if self._header is not None and self._start == self._end and self._stream is not None:
-            self._landed(self._header, self._stream, size)
+            self._on_stream_data(self._header, self._stream, size)
         elif self._header is not None and self._start == self._end and self._message is not None:
             self._remaining -= size
             if self._remaining == 0:
@@ -290,11 +309,11 @@ class Inbox:
             self._start, self._end = 0, waiting
 
     def stop(self) -> None:
-        """Process no more frames, including those that have arrived."""
+        """Stop delivering frames, including those that have already arrived."""
         self._stopped = True
 
     def _step(self) -> bool:
-        """Process a part of the buffer. False: more bytes are needed."""
+        """Process the next header or piece of payload in the buffer. Returns False if more bytes are needed."""
         available = self._end - self._start
         header = self._header
         if header is None:
@@ -335,14 +354,14 @@ class Inbox:
             if self._remaining == 0:
                 self._complete_data(header, moved=False)
             return True
-        room = self._stream.lend(self._remaining)
-        size = min(size, len(room))
-        room[:size] = self._view[self._start : self._start + size]
+        target = self._stream.lend(self._remaining)
+        size = min(size, len(target))
+        target[:size] = self._view[self._start : self._start + size]
         self._start += size
-        self._landed(header, self._stream, size)
+        self._on_stream_data(header, self._stream, size)
         return True
 
-    def _landed(self, header: Header, stream: Incoming, size: int) -> None:
+    def _on_stream_data(self, header: Header, stream: Incoming, size: int) -> None:
         moved = stream.landed(size)
         self._remaining -= size
         if self._remaining == 0:

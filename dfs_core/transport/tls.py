@@ -1,11 +1,11 @@
-"""TLS contexts: TLS 1.3 with self-signed certificates on both sides. The member list is the only source of trust.
+"""TLS contexts for mutual TLS 1.3 with self-signed certificates. The member list is the only source of trust.
 
-A handshake proves that the other side has a private key. The certificates of all members are the trust anchors, so a
-handshake with a stranger fails; afterwards the caller compares the NodeId. Session tickets are disabled, since a
-resumed session would skip these checks.
+A handshake proves that the other side holds the private key for its certificate. The certificates of all members are
+the trust anchors, so a handshake with any other certificate fails; afterwards the caller compares the NodeId. Session
+tickets are disabled, since a resumed session would skip these checks.
 
-`ssl` can load a private key only from a file. This file is encrypted with a random passphrase, is in memory (on Linux)
-or readable by this user only, and is deleted before the function returns.
+`ssl` can load a private key only from a file. That file is encrypted with a random passphrase, exists only in memory
+(on Linux) or is readable only by this user, and is deleted as soon as it is loaded.
 """
 
 from __future__ import annotations
@@ -27,35 +27,37 @@ from dfs_core.model.ids import NodeId
 
 
 def server_context(identity: Identity, members: Sequence[bytes]) -> ssl.SSLContext:
-    """For accepting links. A client certificate must be one of `members` (DER); joining nodes have none.
+    """Create the TLS context for accepting links.
 
-    Reads and writes a small file: call it in a thread.
+    A client's certificate must be one of `members` (DER), but joining nodes may connect without one. This reads and
+    writes a small file, so call it in a thread.
     """
     context = _context(ssl.PROTOCOL_TLS_SERVER)
     context.verify_mode = ssl.CERT_OPTIONAL
     context.num_tickets = 0
-    _show(context, identity)
+    _load_identity(context, identity)
     _trust(context, members)
     return context
 
 
 def client_context(identity: Identity, members: Sequence[bytes]) -> ssl.SSLContext:
-    """For dialling a member: sends this node's certificate, and requires one of `members` (DER).
+    """Create the TLS context for dialling a member. It presents this node's certificate and trusts `members` (DER).
 
-    Call it in a thread.
+    Does blocking I/O, so call it in a thread.
     """
     context = _context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # the caller compares the key with the NodeId instead
     context.verify_mode = ssl.CERT_REQUIRED
-    _show(context, identity)
+    _load_identity(context, identity)
     _trust(context, members)
     return context
 
 
 def joiner_context() -> ssl.SSLContext:
-    """For dialling before this node is a member. The caller must check the NodeId before it sends anything.
+    """Create the TLS context for a node that is not a member yet, which accepts any server certificate.
 
-    The server's certificate is not checked against a list, but TLS 1.3 makes it prove that it has the key.
+    TLS 1.3 still makes the server prove that it holds the certificate's key. The caller must check the server's NodeId
+    before sending anything.
     """
     context = _context(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
@@ -64,13 +66,13 @@ def joiner_context() -> ssl.SSLContext:
 
 
 def recovery_context(identity: Identity) -> ssl.SSLContext:
-    """For dialling with the recovery authority's certificate when no member is known. Any server certificate is
-    accepted.
+    """Create the TLS context for dialling with the recovery authority's certificate, when no member list is known.
 
-    Data received over such a link must be verified. Call it in a thread.
+    It accepts any server certificate, so data received over such a link must be verified. Does blocking I/O, so call it
+    in a thread.
     """
     context = joiner_context()
-    _show(context, identity)
+    _load_identity(context, identity)
     return context
 
 
@@ -86,7 +88,7 @@ def _trust(context: ssl.SSLContext, members: Sequence[bytes]) -> None:
         context.load_verify_locations(cadata=b"".join(members))
 
 
-def _show(context: ssl.SSLContext, identity: Identity) -> None:
+def _load_identity(context: ssl.SSLContext, identity: Identity) -> None:
     passphrase = secrets.token_hex(32)
     private = serialization.load_pem_private_key(identity.to_pem(), None)
     encrypted = private.private_bytes(
@@ -103,7 +105,7 @@ def _show(context: ssl.SSLContext, identity: Identity) -> None:
 
 @contextmanager
 def _private_file() -> Iterator[tuple[IO[bytes], str]]:
-    """A private file and a path to open it. It is deleted at the end; on Linux it exists in memory only."""
+    """Yield a private temporary file and a path by which to open it. On Linux the file exists only in memory."""
     if hasattr(os, "memfd_create"):
         with os.fdopen(os.memfd_create("dfs-tls"), "wb") as file:
             yield file, f"/proc/self/fd/{file.fileno()}"
@@ -113,7 +115,7 @@ def _private_file() -> Iterator[tuple[IO[bytes], str]]:
 
 
 def node_of(transport: asyncio.BaseTransport) -> NodeId | None:
-    """The NodeId of the other side's certificate after a handshake; None if there is none."""
+    """Return the NodeId for the peer's TLS certificate, or None if it presented no valid certificate."""
     ssl_object = transport.get_extra_info("ssl_object")
     der = ssl_object.getpeercert(True) if ssl_object is not None else None
     if not der:
@@ -124,36 +126,38 @@ def node_of(transport: asyncio.BaseTransport) -> NodeId | None:
         return None
 
 
-Make = Callable[[Identity, Sequence[bytes]], ssl.SSLContext]
+ContextFactory = Callable[[Identity, Sequence[bytes]], ssl.SSLContext]
 
 
 class Contexts:
-    """A node's TLS contexts. They are created again when the member list has changed, in a thread, since that uses a
-    file.
+    """A cache of a node's TLS contexts, which are rebuilt when the trusted certificates change.
+
+    Rebuilding runs in a thread, since it uses a file.
     """
 
     def __init__(self, identity: Identity) -> None:
         self._identity = identity
         self._certificates: tuple[bytes, ...] = ()
-        self._made: dict[Make, tuple[tuple[bytes, ...], ssl.SSLContext]] = {}
+        self._cache: dict[ContextFactory, tuple[tuple[bytes, ...], ssl.SSLContext]] = {}
 
     def trust(self, certificates: Sequence[bytes]) -> None:
-        """Accept only these certificates (DER) from now on. For handshakes in progress, the role is looked up
-        afterwards.
+        """Trust only these certificates (DER) in new handshakes.
+
+        A handshake that is in progress still uses the old ones, but the peer's role is looked up after it.
         """
         self._certificates = tuple(certificates)
 
     async def server(self) -> ssl.SSLContext:
-        """For accepting links."""
+        """Return the current TLS context for accepting links."""
         return await self._make(server_context)
 
     async def client(self) -> ssl.SSLContext:
-        """For dialling members."""
+        """Return the current TLS context for dialling members."""
         return await self._make(client_context)
 
-    async def _make(self, make: Make) -> ssl.SSLContext:
+    async def _make(self, make: ContextFactory) -> ssl.SSLContext:
         certificates = self._certificates
-        made = self._made.get(make)
-        if made is None or made[0] != certificates:
-            made = self._made[make] = certificates, await asyncio.to_thread(make, self._identity, certificates)
-        return made[1]
+        cached = self._cache.get(make)
+        if cached is None or cached[0] != certificates:
+            cached = self._cache[make] = certificates, await asyncio.to_thread(make, self._identity, certificates)
+        return cached[1]

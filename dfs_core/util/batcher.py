@@ -1,4 +1,4 @@
-"""Questions that wait at the same time share one answer."""
+"""Coalesce concurrent requests into one batched call."""
 
 from __future__ import annotations
 
@@ -6,74 +6,76 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Generic, TypeVar
 
-Asked = TypeVar("Asked")
-Answer = TypeVar("Answer")
+Request = TypeVar("Request")
+Response = TypeVar("Response")
 
 
-class Batcher(Generic[Asked, Answer]):
-    """Calls `answer` with all questions that came during its last call.
+class Batcher(Generic[Request, Response]):
+    """Collects the requests that arrive while `handler` is running, and passes them to its next call as one batch.
 
-    One question costs nearly as much as many: a message, a hand-over to a thread, a majority that confirms. Nobody
-    waits for others to come. An answer that is an exception is raised for its question, and an exception of the call
-    for all of them.
+    This pays off where a batch costs little more than a single request: a message, a hand-off to a thread, a
+    confirmation by a majority. A request is never delayed to wait for others.
+
+    `handler` returns one response per request. A response that is an exception is raised for that request only. If
+    `handler` itself raises, every request of the batch fails.
     """
 
     def __init__(
         self,
-        answer: Callable[[Sequence[Asked]], Awaitable[Sequence[Answer | Exception]]],
+        handler: Callable[[Sequence[Request]], Awaitable[Sequence[Response | Exception]]],
         *,
         at_once: int = 1,
         questions_max: int = 1024,
     ) -> None:
-        """`at_once`: calls that may run at the same time. `questions_max`: in one call."""
-        self._answer, self._at_once, self._questions_max = answer, at_once, questions_max
-        self._waiting: list[tuple[Asked, asyncio.Future[Answer]]] = []
-        self._working: set[asyncio.Task[None]] = set()
-        self._begins = False  # a task has not taken its questions yet
+        """Allow up to `concurrency` concurrent calls of `handler`, each with at most `batch_size_max` requests."""
+        self._handler, self._concurrency, self._batch_size_max = handler, at_once, questions_max
+        self._waiting: list[tuple[Request, asyncio.Future[Response]]] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._task_starting = False  # a new task has not taken its batch yet
 
-    async def ask(self, asked: Asked) -> Answer:
-        """The answer to one question. Its call begins after this one."""
-        future: asyncio.Future[Answer] = asyncio.get_running_loop().create_future()
-        self._waiting.append((asked, future))
-        if not self._begins and len(self._working) < self._at_once:
-            self._begins = True
+    async def ask(self, request: Request) -> Response:
+        """Submit one request and return its response, which always comes from a handler call that starts afterwards."""
+        future: asyncio.Future[Response] = asyncio.get_running_loop().create_future()
+        self._waiting.append((request, future))
+        if not self._task_starting and len(self._tasks) < self._concurrency:
+            self._task_starting = True
             task = asyncio.create_task(self._work(), name="questions")
-            self._working.add(task)
-            task.add_done_callback(self._ended)
+            self._tasks.add(task)
+            task.add_done_callback(self._on_task_done)
         return await future
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
-        self._working.discard(task)
-        if task.cancelled() and not self._working:  # the program ends
-            self._begins = False
+    def _on_task_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if task.cancelled() and not self._tasks:  # the event loop is shutting down
+            self._task_starting = False
             for _, future in self._waiting:
                 future.cancel()
             self._waiting = []
 
     async def _work(self) -> None:
         while True:
-            self._begins = False
+            self._task_starting = False
             waiting = [one for one in self._waiting if not one[1].done()]
-            batch, self._waiting = waiting[: self._questions_max], waiting[self._questions_max :]
-            if not batch:  # those who got an answer may ask again before `_ended` is called
-                self._working -= {asyncio.current_task()}
+            batch, self._waiting = waiting[: self._batch_size_max], waiting[self._batch_size_max :]
+            if not batch:  # deregister now, since a caller may submit again before `_on_task_done` runs
+                self._tasks -= {asyncio.current_task()}
                 return
-            await self._answer_all(batch)
+            await self._run_batch(batch)
 
-    async def _answer_all(self, batch: Sequence[tuple[Asked, asyncio.Future[Answer]]]) -> None:
+    async def _run_batch(self, batch: Sequence[tuple[Request, asyncio.Future[Response]]]) -> None:
         try:
-            (found,) = await asyncio.gather(self._answer([asked for asked, _ in batch]), return_exceptions=True)
+            (found,) = await asyncio.gather(self._handler([request for request, _ in batch]), return_exceptions=True)
         except asyncio.CancelledError:
             for _, future in batch:
                 future.cancel()
             raise
-        answers = [found] * len(batch) if isinstance(found, BaseException) else found
-        for (_, future), answer in zip(batch, answers, strict=True):
-            if future.done():  # whoever asked waits no longer
+        responses = [found] * len(batch) if isinstance(found, BaseException) else found
+        for (_, future), response in zip(batch, responses, strict=True):
+            if future.done():  # the caller has stopped waiting
                 continue
-            if isinstance(answer, asyncio.CancelledError):
+            if isinstance(response, asyncio.CancelledError):
                 future.cancel()
-            elif isinstance(answer, BaseException):
-                future.set_exception(answer)
+            elif isinstance(response, BaseException):
+                future.set_exception(response)
             else:
-                future.set_result(answer)
+                future.set_result(response)

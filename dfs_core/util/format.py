@@ -1,4 +1,4 @@
-"""How the command line and the dashboard write names, sizes, numbers and times."""
+"""Format names, sizes, numbers and times for the command line and the dashboard."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from collections.abc import Iterable
 # Not "printable" for Python, but harmless: spaces of all widths, zero-width joiners and non-joiners.
 _HARMLESS = frozenset("\u00a0\u1680\u200c\u200d\u202f\u205f\u3000") | {chr(code) for code in range(0x2000, 0x200B)}
 _SHORT = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
-_PLAIN = re.compile(r"[\w@%+=:,./-]+", re.ASCII)  # nothing in it means something to a shell
+_PLAIN = re.compile(r"[\w@%+=:,./-]+", re.ASCII)  # characters that need no shell quoting
 _PARTS = re.compile(r"([^'\\]+)|['\\]")
 _SPANS = ((365 * 86400, "y"), (86400, "d"), (3600, "h"), (60, "min"))
 
 
 def escaped(text: str) -> str:
-    """`text` on one line, with escapes for everything that a terminal could interpret.
+    """Return `text` on one line, escaping every character that a terminal could interpret or hide.
 
     These are control characters, bidirectional controls, and invisible and unassigned characters.
     """
@@ -26,12 +26,12 @@ def escaped(text: str) -> str:
 
 
 def is_dangerous(char: str) -> bool:
-    """Could a terminal interpret this character, or hide it?"""
+    """Return whether a terminal could interpret or hide this character."""
     return not char.isprintable() and char not in _HARMLESS
 
 
 def escape(char: str) -> str:
-    """A character as an escape of Python."""
+    """Return the Python escape sequence for a character."""
     code = ord(char)
     if char in _SHORT:
         return _SHORT[char]
@@ -39,15 +39,15 @@ def escape(char: str) -> str:
 
 
 def tilde(path: str) -> str:
-    """`path` with a tilde for the home folder."""
-    home = os.path.expanduser("~").rstrip("/")  # noqa: PTH111 - pathlib raises where there is none
+    """Return `path` with the user's home directory abbreviated to "~"."""
+    home = os.path.expanduser("~").rstrip("/")  # noqa: PTH111 - pathlib raises if there is no home
     return f"~{path[len(home) :]}" if home and (path == home or path.startswith(f"{home}/")) else path
 
 
 def shell_word(text: str) -> str:
-    """`text` as one word for a shell. POSIX shells and fish read it alike, so people can paste it into either.
+    """Quote `text` as one shell word that can be pasted into both POSIX shells and fish.
 
-    `shlex.quote` is for POSIX shells only: within single quotes, fish takes a backslash for an escape.
+    `shlex.quote` works only for POSIX shells, since fish treats a backslash within single quotes as an escape.
     """
     if _PLAIN.fullmatch(text):
         return text
@@ -55,12 +55,12 @@ def shell_word(text: str) -> str:
 
 
 def shell_line(words: Iterable[str]) -> str:
-    """A command with its arguments, as `shell_word` writes them."""
+    """Join a command and its arguments into one line, quoting each word for POSIX shells and fish."""
     return " ".join(map(shell_word, words))
 
 
 def format_size(size: int) -> str:
-    """ "12 B", "4.10 MiB", "23.4 GiB", "312 GiB": three digits; -1 is unknown."""
+    """Format a byte count with three digits: "12 B", "4.10 MiB", "312 GiB". A negative (unknown) size gives "?"."""
     if size < 1024:
         return f"{size} B" if size >= 0 else "?"
     value, units = float(size), iter("KMGTPE")
@@ -72,7 +72,7 @@ def format_size(size: int) -> str:
 
 
 def format_duration(seconds: float) -> str:
-    """ "4 s", "3 min", "5 h", "12 d" or "2 y": the largest unit that fits, rounded down."""
+    """Format a duration in the largest unit that fits, rounded down: "4 s", "3 min", "5 h", "12 d" or "2 y"."""
     for unit, name in _SPANS:
         if seconds >= unit:
             return f"{int(seconds // unit)} {name}"
@@ -80,17 +80,17 @@ def format_duration(seconds: float) -> str:
 
 
 def format_wall(wall_ms: float) -> str:
-    """Milliseconds since 1970 as "2024-05-31 14:05" in local time."""
+    """Format a Unix timestamp in milliseconds as local time, such as "2024-05-31 14:05"."""
     return time.strftime("%Y-%m-%d %H:%M", time.localtime(wall_ms / 1000))
 
 
 def counted(count: int, one: str, many: str = "") -> str:
-    """ "1 copy", "3 copies", "1,200 files". Give `many` for irregular plurals."""
+    """Format a count with its noun: "1 copy", "3 copies", "1,200 files". Pass `many` for an irregular plural."""
     if not many:
         many = f"{one[:-1]}ies" if one.endswith("py") else f"{one}s"
     return f"{count:,} {one if count == 1 else many}"
 
 
 def short_id(node: object) -> str:
-    """The beginning of a node's id that people use. --json shows the whole id."""
+    """Return the first 12 characters of a node id, the form shown to users. Output with --json has the full id."""
     return str(node)[:12]

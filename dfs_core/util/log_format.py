@@ -1,6 +1,7 @@
-"""What programs write to their logs: one line for each record, in which text from outside stays text.
+"""A log formatter that writes one line per record and escapes untrusted text.
 
-Names of files, of buckets and of paths in requests cannot begin a line, or send anything to the terminal that shows it.
+File names, bucket names and request paths can thus neither forge a log line nor send control sequences to the terminal
+that displays the log.
 """
 
 from __future__ import annotations
@@ -13,7 +14,11 @@ from dfs_core.util.format import escaped
 
 
 class LogLines(logging.Formatter):
-    """`named` changes the text of a record, and may put in more from outside."""
+    """A log formatter that escapes control characters, including line breaks.
+
+    `rewrite` is a hook that transforms the text of each record. It runs before escaping, so it may insert untrusted
+    text.
+    """
 
     named: Callable[[str], str] = staticmethod(str)
 
@@ -21,7 +26,7 @@ class LogLines(logging.Formatter):
         return escaped(self.named(super().formatMessage(record)))
 
     def formatException(self, ei: Any) -> str:  # noqa: N802
-        """Indented, since the text of an error may have lines that look like records."""
+        """Format a traceback with every line indented, so that text in an exception cannot pass for a log record."""
         return self._indented(super().formatException(ei))
 
     def formatStack(self, stack_info: str) -> str:  # noqa: N802

@@ -1,4 +1,4 @@
-"""How glibc manages the memory of a process that moves large files. Elsewhere, nothing here has an effect."""
+"""Tune glibc's malloc for a process that transfers large files. With other C libraries, this has no effect."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from contextlib import contextmanager
 from dfs_core.limits import MIB
 
 _ARENA_MAX, _TRIM_THRESHOLD, _MMAP_THRESHOLD = -8, -1, -3  # from <malloc.h>
-_KEPT_BYTES = 64 * MIB  # free memory at the end of the heap that is not returned at once
-_QUIET_S = 5.0  # without much to do, after which memory is returned to the system
-_BUSY = 0.1  # of a processor
+_KEPT_BYTES = 64 * MIB  # free memory at the top of the heap that is not returned to the system immediately
+_IDLE_S = 5.0  # memory is returned to the system after an idle period of this length
+_BUSY = 0.1  # fraction of one CPU above which the process counts as busy
 
 
 def use_one_heap() -> None:
-    """Let all threads use one heap, also for buffers of some MiB, and keep what they free.
+    """Make all threads share one malloc arena, which also serves buffers of several MiB and retains freed memory.
 
-    The heap of each thread would keep the memory that chunks once used. Getting new pages from the system for each
-    buffer costs as much as encrypting it.
+    With one arena per thread, each would hold on to the memory that its chunks once used. Getting new pages from the
+    system for each buffer costs as much as encrypting the buffer.
     """
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
@@ -31,7 +31,7 @@ def use_one_heap() -> None:
 
 @contextmanager
 def returning_memory() -> Iterator[None]:
-    """Within the block, return the memory that each busy time needed after it."""
+    """While the block runs, return free heap memory to the system whenever the process goes from busy to idle."""
     returning = asyncio.create_task(_return_memory(), name="return-memory")
     try:
         yield
@@ -42,15 +42,15 @@ def returning_memory() -> Iterator[None]:
 async def _return_memory() -> None:
     used_s, busy = time.process_time(), False
     while True:
-        await asyncio.sleep(_QUIET_S)
+        await asyncio.sleep(_IDLE_S)
         before, used_s = used_s, time.process_time()
-        was_busy, busy = busy, used_s - before > _BUSY * _QUIET_S
+        was_busy, busy = busy, used_s - before > _BUSY * _IDLE_S
         if was_busy and not busy:
             await asyncio.to_thread(_return_free_memory)
 
 
 def _return_free_memory() -> None:
-    """Return all free memory to the system. Takes some milliseconds: call it in a thread when there is little to do."""
+    """Return all free heap memory to the system. This takes a few milliseconds, so call it in a thread when idle."""
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is not None:
         trim(0)

@@ -1,11 +1,11 @@
-"""The first steps of each command: usable standard streams, and UTF-8 for names.
+"""Process setup that every command runs first: usable standard streams, and UTF-8 for file names.
 
-Service managers may start jobs without standard input, output or error. The next opened file would then get this
-descriptor, and output would be written into it. Closed streams are therefore replaced: output is discarded, and reading
-or writing data fails.
+A service manager may start a job with stdin, stdout or stderr closed. The next file to be opened would then get that
+descriptor, and output would be written into it. Closed streams are therefore replaced: printed output is discarded, and
+reading or writing the descriptor directly fails.
 
-File names and keys are bytes that are read as UTF-8, whatever the locale. If Python would decode them differently, it
-is started again in its UTF-8 mode. Terminals still get the encoding of their locale.
+File names and keys are decoded as UTF-8 regardless of the locale. If Python would decode them differently, the process
+re-executes itself in Python's UTF-8 mode. Output to a terminal still uses the locale's encoding.
 """
 
 from __future__ import annotations
@@ -18,34 +18,37 @@ import os
 import sys
 from typing import Any
 
-_USUAL = gc.get_threshold()
-_IMPORTING = 200_000  # new objects between two garbage collections: more than any command imports
+_DEFAULT_GC_THRESHOLD = gc.get_threshold()
+_IMPORT_GC_THRESHOLD = 200_000  # allocations between two garbage collections: more than any command's imports make
 
 
 def prepare() -> None:
-    """Call this first, before any file is opened."""
+    """Replace closed standard streams, and re-execute Python in UTF-8 mode if needed. Call before opening any file."""
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         if not _is_usable(number, for_reading=number == 0):
-            stream = _nowhere(number)
+            stream = _placeholder_stream(number)
             setattr(sys, name, stream)
             setattr(sys, f"__{name}__", stream)
     if not sys.flags.utf8_mode and sys.getfilesystemencoding() != "utf-8":
-        with contextlib.suppress(OSError):  # otherwise names are decoded as in the locale, which is right for most
+        with contextlib.suppress(OSError):  # on failure, names are decoded with the locale, which works for most
             os.execv(sys.executable, [sys.executable, "-X", "utf8", *sys.orig_argv[1:]])
     if sys.flags.utf8_mode:
-        _write_as_terminals_read()
+        _use_locale_encoding_for_terminals()
 
 
 def importing() -> None:
-    """Collect garbage rarely until `all_imported`, since imported objects stay."""
-    gc.set_threshold(_IMPORTING, 10, 10)
+    """Make Python's garbage collector run rarely until `end_imports`, since imported objects are never freed."""
+    gc.set_threshold(_IMPORT_GC_THRESHOLD, 10, 10)
 
 
 def all_imported() -> None:
-    """Collect garbage normally again, without the imported objects. Does nothing without `importing`."""
-    if gc.get_threshold()[0] == _IMPORTING:
+    """Restore Python's normal garbage collection, exempting the imported objects from it.
+
+    Does nothing unless `begin_imports` was called.
+    """
+    if gc.get_threshold()[0] == _IMPORT_GC_THRESHOLD:
         gc.freeze()
-        gc.set_threshold(*_USUAL)
+        gc.set_threshold(*_DEFAULT_GC_THRESHOLD)
 
 
 def _is_usable(number: int, *, for_reading: bool) -> bool:
@@ -56,21 +59,21 @@ def _is_usable(number: int, *, for_reading: bool) -> bool:
     return direction in (os.O_RDWR, os.O_RDONLY if for_reading else os.O_WRONLY)
 
 
-def _nowhere(number: int) -> io.TextIOWrapper:
-    """A stream for a closed descriptor, which is occupied so that no other file gets it."""
+def _placeholder_stream(number: int) -> io.TextIOWrapper:
+    """Return a placeholder stream for the closed descriptor `number`, and occupy it so that no other file gets it."""
     # Opened in the wrong direction, so that using the descriptor directly fails.
     opened = os.open(os.devnull, os.O_WRONLY if number == 0 else os.O_RDONLY)
     if opened != number:
         os.dup2(opened, number)
         os.close(opened)
-    os.set_inheritable(number, True)  # for starting Python again
+    os.set_inheritable(number, True)  # must survive re-executing Python
     if number == 0:
         return open(number, encoding="utf-8", closefd=False)
-    return io.TextIOWrapper(io.BufferedWriter(_Vanishing(number)), encoding="utf-8", errors="replace")
+    return io.TextIOWrapper(io.BufferedWriter(_NullOutput(number)), encoding="utf-8", errors="replace")
 
 
-class _Vanishing(io.RawIOBase):
-    """Discards all output."""
+class _NullOutput(io.RawIOBase):
+    """A raw stream that discards all output."""
 
     def __init__(self, number: int) -> None:
         self._number = number
@@ -85,16 +88,16 @@ class _Vanishing(io.RawIOBase):
         return self._number
 
 
-def _write_as_terminals_read() -> None:
-    """Write to terminals in the encoding of their locale, which may not be UTF-8.
+def _use_locale_encoding_for_terminals() -> None:
+    """Make stdout and stderr use the locale's encoding if they are terminals, since a terminal may not expect UTF-8.
 
-    The C locale says nothing about it.
+    The C locale gives no information about the terminal, so UTF-8 is kept in that case.
     """
     from _locale import CODESET, nl_langinfo  # importing `locale` takes longer than everything here
 
-    wanted = nl_langinfo(CODESET)
-    if wanted.upper() in ("", "UTF-8", "ANSI_X3.4-1968", "US-ASCII", "646"):
+    codeset = nl_langinfo(CODESET)
+    if codeset.upper() in ("", "UTF-8", "ANSI_X3.4-1968", "US-ASCII", "646"):
         return
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper) and stream.isatty():
-            stream.reconfigure(encoding=wanted, errors="backslashreplace")
+            stream.reconfigure(encoding=codeset, errors="backslashreplace")

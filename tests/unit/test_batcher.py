@@ -1,4 +1,4 @@
-"""Questions that share an answer: none is lost, whoever gives up and whatever fails."""
+"""Batched requests: none is lost, whichever caller cancels and whatever fails."""
 
 import asyncio
 
@@ -8,7 +8,7 @@ from dfs_core.util.batcher import Batcher
 
 
 @pytest.mark.parametrize("at_once", [1, 2])
-async def test_questions_that_wait_are_answered_by_one_call(at_once):
+async def test_waiting_requests_are_handled_by_one_call(at_once):
     free = asyncio.Event()
     calls: list[list[int]] = []
 
@@ -34,7 +34,7 @@ async def test_questions_that_wait_are_answered_by_one_call(at_once):
     assert [await together.ask(number) for number in (7, 8)] == [-7, -8]
 
 
-async def test_errors_reach_those_who_asked_and_nobody_later():
+async def test_errors_reach_their_own_requests_and_no_later_ones():
     fails = [True]
 
     async def answer(asked):
@@ -50,7 +50,7 @@ async def test_errors_reach_those_who_asked_and_nobody_later():
     assert [type(each) for each in found] == [int, KeyError]
 
 
-async def test_cancelling_a_call_cancels_those_who_wait():
+async def test_cancelling_a_call_cancels_its_waiting_requests():
     async def answer(asked):
         raise asyncio.CancelledError
 

@@ -1,4 +1,4 @@
-"""What is sealed, signed or has a check value is read unchanged, or not at all."""
+"""Data that is sealed, signed or checksummed is either read back unchanged or rejected."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -76,7 +76,7 @@ def test_a_flipped_bit_anywhere_is_noticed(name):
 
 
 @pytest.mark.parametrize("name", FORMATS)
-def test_what_is_cut_short_or_goes_on_is_noticed(name):
+def test_truncated_or_extended_data_is_noticed(name):
     data, read, _, may_be_longer = FORMATS[name]
     for other in (
         *(data[:size] for size in range(len(data))),

@@ -1,6 +1,6 @@
-"""Whatever a node has read at its start, or said that it is durable, is still there after a power cut.
+"""Data that a node has read at startup, or has reported as durable, survives a power cut.
 
-What SQLite does to its files is recorded; then every state is opened in which a power cut may leave them.
+SQLite's writes to its files are recorded; then the files are opened in every state that a power cut could leave.
 """
 
 from collections.abc import Callable

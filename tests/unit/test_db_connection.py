@@ -1,4 +1,4 @@
-"""Files of ours are recognised, others refused, and no error of SQLite gets out."""
+"""dfs databases are recognised, other files are rejected, and all SQLite errors are translated."""
 
 import errno
 import sqlite3
@@ -50,24 +50,24 @@ def test_a_newer_schema_is_refused_and_unchanged(path):
     make(path, version=9).close()
     before = path.read_bytes()
     for open_it in (lambda: make(path), lambda: open_readonly(path, marker=7, schema_version=1)):
-        with pytest.raises(StoreError, match=r"newer dfs \(schema 9, this one knows up to 1\): upgrade"):
+        with pytest.raises(StoreError, match=r"newer dfs \(schema 9; this dfs supports up to 1\): upgrade"):
             open_it()
     assert path.read_bytes() == before
 
 
-@pytest.mark.parametrize(("other", "words"), [({"version": 2}, "schema 1"), ({"marker": 8}, "not a file of this kind")])
+@pytest.mark.parametrize(("other", "words"), [({"version": 2}, "schema 1"), ({"marker": 8}, "not the expected kind")])
 def test_an_older_schema_without_an_upgrade_and_a_file_of_another_kind_are_refused(path, other, words):
     make(path).close()
     with pytest.raises(StoreError, match=words):
         make(path, **other)
 
 
-def test_a_foreign_database_and_a_file_that_is_none_are_refused_and_unchanged(path):
+def test_a_foreign_database_and_a_non_database_file_are_refused_and_unchanged(path):
     with closing(sqlite3.connect(path)) as other:
         other.execute("CREATE TABLE theirs (x)")
     letter = b"hello, I am a letter" * 100
     for content, kind, words in (
-        (path.read_bytes(), StoreError, "not a file of this kind"),
+        (path.read_bytes(), StoreError, "not the expected kind"),
         (letter, FileDamaged, "not a database"),
     ):
         path.write_bytes(content)
@@ -76,7 +76,7 @@ def test_a_foreign_database_and_a_file_that_is_none_are_refused_and_unchanged(pa
         assert path.read_bytes() == content
 
 
-def test_a_missing_folder_or_a_missing_file_to_read_is_a_store_error(path):
+def test_a_missing_directory_or_a_missing_file_to_read_is_a_store_error(path):
     with pytest.raises(StoreError):
         make(path / "in no folder")
     with pytest.raises(StoreError):
@@ -165,7 +165,7 @@ def test_a_full_disk_is_distinguished_from_a_broken_one(path, monkeypatch, code,
     assert list(path.parent.iterdir()) == []
 
 
-def test_a_sync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
+def test_an_fsync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
     def sync(_):
         raise QUOTA
 
@@ -174,7 +174,7 @@ def test_a_sync_without_space_is_reported_as_a_full_disk(path, monkeypatch):
         sync_folder(path.parent)
 
 
-def test_on_macos_syncs_flush_the_cache_of_the_drive(path):
+def test_on_macos_commits_flush_the_cache_of_the_drive(path):
     """The pragmas hold everywhere and do something only there."""
     for synced in (True, False):
         connection = open_writable(path, marker=7, schema_version=1, schema=SCHEMA, synced=synced)

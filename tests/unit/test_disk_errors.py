@@ -1,4 +1,4 @@
-"""Errors of a disk become ours, with what to do about them."""
+"""Disk errors are translated into dfs errors with advice."""
 
 import errno
 import os
@@ -12,10 +12,10 @@ from dfs_core.errors import StoreError, StoreFull
 @pytest.mark.parametrize(
     ("number", "kind", "hint"),
     [
-        (errno.ENOSPC, StoreFull, "free space"),
+        (errno.ENOSPC, StoreFull, "free up space"),
         (errno.EDQUOT, StoreFull, "quota"),
         (errno.EROFS, StoreError, "read-only"),
-        (errno.EIO, StoreError, "disk fails"),
+        (errno.EIO, StoreError, "disk is failing"),
         (errno.EACCES, StoreError, "user who runs the node"),
         (errno.ENOENT, StoreError, "mounted"),
         (errno.ELOOP, StoreError, "check the disk"),

@@ -1,4 +1,4 @@
-"""How names and commands are written for people."""
+"""Formatting of names and commands for display."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""What is synced, by platform. macOS is played: its calls are recorded instead of made."""
+"""The fsync calls made on each platform. macOS is simulated: its calls are recorded instead of made."""
 
 import errno
 import fcntl
@@ -54,7 +54,7 @@ def test_on_linux_fsync_is_enough(tmp_path, calls):
 
 
 @pytest.mark.parametrize(("release", "each"), [("5.4.0-216-generic", 40), ("5.8.0", 0), ("6.12-rc1", 0)])
-def test_many_files_are_synced_one_by_one_where_syncfs_hides_failures(tmp_path, calls, monkeypatch, release, each):
+def test_many_files_are_fsynced_one_by_one_where_syncfs_hides_failures(tmp_path, calls, monkeypatch, release, each):
     monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(release=release))
     paths = [tmp_path / str(number) for number in range(40)]
     for path in paths:
@@ -83,7 +83,7 @@ def test_on_macos_an_error_of_the_disk_is_raised(tmp_path, macos):
         sync_path(tmp_path)
 
 
-def test_on_macos_a_folder_is_synced_file_by_file_and_the_drive_once(tmp_path, macos):
+def test_on_macos_a_directory_is_fsynced_file_by_file_and_the_drive_flushed_once(tmp_path, macos):
     (tmp_path / "f").mkdir()
     (tmp_path / "f" / "a").write_bytes(b"tea")
     sync_below(tmp_path)

@@ -23,5 +23,5 @@ def test_a_page_of_references_fits_its_message_and_its_entry():
     assert 32 * limits.ASK_CHUNKS_MAX < limits.MESSAGE_BYTES_MAX
 
 
-def test_a_store_without_a_majority_fails_within_ten_seconds():
+def test_an_upload_without_a_majority_fails_within_ten_seconds():
     assert limits.COMMIT_TIMEOUT_S < 10

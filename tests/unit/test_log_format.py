@@ -1,4 +1,4 @@
-"""What programs write to their logs."""
+"""Untrusted text is escaped in log output."""
 
 import logging
 import subprocess
@@ -17,7 +17,7 @@ def lines_of(formatter: logging.Formatter, text: str, error: Exception | None = 
     return formatter.format(logging.LogRecord("dfs", logging.ERROR, "", 1, "%s", (text,), about)).split("\n")
 
 
-def test_text_from_outside_stays_text_in_a_log():
+def test_untrusted_text_is_escaped_in_a_log():
     formatter = LogLines("%(levelname)s %(message)s")
     assert lines_of(formatter, HOSTILE) == [r"ERROR /\x1b[2J\n2026-01-01 ERROR forged\x00/\u202ex"]
     first, *others = lines_of(formatter, "failed", ValueError(HOSTILE))
@@ -45,13 +45,13 @@ PROGRAMS = {
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_nobody_writes_lines_into_the_log_of_a_program(program):
+def test_untrusted_text_cannot_forge_lines_in_a_programs_log(program):
     done = subprocess.run([sys.executable, "-c", SAY + PROGRAMS[program]], capture_output=True, text=True, check=True)
     (line,) = done.stderr.removesuffix("\n").split("\n")
     assert line.isprintable() and "forged" in line
 
 
-def test_every_log_is_written_so():
+def test_every_log_uses_the_escaping_formatter():
     """A handler with another formatter writes the text as it is."""
     for source in sources():
         if source.path != "dfs_core/util/log_format.py":

@@ -1,4 +1,4 @@
-"""Which file systems are mounted in and above a folder."""
+"""Which file systems are mounted in and above a directory."""
 
 import os
 from pathlib import Path
@@ -19,7 +19,7 @@ TABLE = rb"""22 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw
 """
 
 
-def test_the_file_system_with_a_folder_and_those_inside_are_found(tmp_path, monkeypatch):
+def test_the_mount_of_a_directory_and_the_mounts_below_it_are_found(tmp_path, monkeypatch):
     """A folder that mounts its disk when somebody looks has none before."""
     table = tmp_path / "mountinfo"
     table.write_bytes(TABLE)
@@ -33,7 +33,7 @@ def test_the_file_system_with_a_folder_and_those_inside_are_found(tmp_path, monk
     assert Path("/") in {mount.path for mount in mounts_of(Path("/"))}, "as on systems without a table"
 
 
-def test_only_the_disks_of_a_folder_are_asked_for_their_number(tmp_path, monkeypatch):
+def test_only_mounts_related_to_a_directory_are_queried_for_their_device_number(tmp_path, monkeypatch):
     """As on a Mac. A server that is off does not answer."""
     card, server = tmp_path / "photos/card", tmp_path / "server"
     for path in (card / "DCIM", server):
@@ -72,7 +72,7 @@ def test_only_the_disks_of_a_folder_are_asked_for_their_number(tmp_path, monkeyp
         ("fuse.mergerfs", "", True),
     ],
 )
-def test_where_programs_can_set_the_ctime_is_known(tmp_path, monkeypatch, kind, uuid, keeps):
+def test_file_systems_without_a_reliable_ctime_are_recognised(tmp_path, monkeypatch, kind, uuid, keeps):
     disk = tmp_path / "sdb1"
     disk.touch()
     (tmp_path / "uuids").mkdir()
@@ -84,7 +84,7 @@ def test_where_programs_can_set_the_ctime_is_known(tmp_path, monkeypatch, kind, 
     assert devices_without_ctime(Path("/media/card")) == (frozenset() if keeps else {os.makedev(8, 17)})
 
 
-def test_shares_that_others_change_are_known():
+def test_shares_that_other_machines_can_change_are_recognised():
     """inotify(7) reports neither what other machines change nor what a program for FUSE does by itself."""
     shares = "nfs4 cifs lustre virtiofs fuse.gvfsd-fuse fuse.ceph-fuse fuse.juicefs fuse.mergerfs fuse"
     assert all(map(changes_unseen, shares.split()))

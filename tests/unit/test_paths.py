@@ -1,4 +1,4 @@
-"""Where things are by default, and which node is meant when nobody names one, whether it runs or not."""
+"""The default directories, and which node is used when none is specified, whether or not it is running."""
 
 import pwd
 from pathlib import Path
@@ -28,14 +28,14 @@ def local_cluster(root: Path, *names: str) -> list[Path]:
     return [root / name / "data" / "control.sock" for name in names]
 
 
-def test_dfs_home_contains_all_folders_and_is_by_default_where_the_platform_has_data(monkeypatch, own_home):
+def test_dfs_home_contains_all_directories_and_defaults_to_the_platforms_data_directory(monkeypatch, own_home):
     assert (home(), local_root(), node_data_dir()) == (own_home, own_home / "local", own_home / "node")
     assert operator_dir() == own_home / "operator"
     monkeypatch.delenv("DFS_HOME")
     assert home() == platformdirs.user_data_path("dfs", appauthor=False)
 
 
-def test_each_variable_moves_one_folder(monkeypatch, own_home):
+def test_each_variable_moves_one_directory(monkeypatch, own_home):
     monkeypatch.setenv("DFS_DATA_DIR", "relative")
     monkeypatch.setenv("DFS_OPERATOR_DIR", str(own_home / "badge"))
     monkeypatch.chdir(own_home)
@@ -57,33 +57,33 @@ def homeless(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("homeless")
-def test_without_a_home_folder_the_error_names_the_variable_to_set():
+def test_without_a_home_directory_the_error_names_the_variable_to_set():
     with pytest.raises(ConfigError, match="set DFS_HOME"):
         home()
     with pytest.raises(ConfigError, match="set DFS_HOME"):
         meant_node()
     assert own_node() is None
-    with pytest.raises(InvalidInput, match="whole path"):
+    with pytest.raises(InvalidInput, match="full path"):
         given_path("~/node")
 
 
 @pytest.mark.usefixtures("homeless")
-def test_a_command_that_names_a_node_needs_no_home_folder(own_home):
+def test_a_command_that_names_a_node_needs_no_home_directory(own_home):
     meant = meant_node(make_node(own_home / "n"))
     assert meant.sockets == (own_home / "n" / "control.sock",)
     assert meant.advice == f"start it with 'dfs-core node --data-dir {own_home / 'n'}'"
 
 
-def test_the_folder_around_a_data_folder_is_not_the_data_folder(own_home):
+def test_the_parent_of_a_data_directory_is_not_taken_for_the_data_directory(own_home):
     (socket,) = local_cluster(local_root(), "n1")
     make_node(socket.parent)
     assert meant_node(socket.parents[1]).advice.endswith(f"is {socket.parent}")
-    assert "there is no node in that folder" in meant_node(own_home).advice
+    assert "there is no node in that directory" in meant_node(own_home).advice
     make_node(node_data_dir())
     assert meant_node(own_home).advice.endswith(f"is {node_data_dir()}")
 
 
-def test_an_unexpanded_tilde_is_the_home_folder(monkeypatch):
+def test_an_unexpanded_tilde_is_the_home_directory(monkeypatch):
     monkeypatch.setenv("HOME", "/home/me")
     assert given_path("~/node") == Path("/home/me/node")
     assert given_path("./~/node") == Path.cwd() / "~" / "node" == given_path(given_path("./~/node"))
@@ -133,16 +133,16 @@ def test_without_any_node_the_error_says_how_to_begin():
     assert "--connect" in meant_node().advice
 
 
-def test_a_missing_folder_named_by_the_environment_is_not_replaced(monkeypatch, own_home):
+def test_a_missing_directory_named_by_the_environment_is_not_replaced(monkeypatch, own_home):
     local_cluster(local_root(), "n1")
     node_data_dir().mkdir()
     monkeypatch.setenv("DFS_DATA_DIR", str(own_home / "disk"))
     assert own_node() == own_home / "disk"
     assert meant_node().sockets == (own_home / "disk" / "control.sock",)
-    assert f"there is no folder {own_home / 'disk'}" in meant_node().advice
+    assert f"there is no directory {own_home / 'disk'}" in meant_node().advice
 
 
-def test_a_folder_given_explicitly_wins_and_its_socket_pointer_is_followed(own_home):
+def test_a_directory_given_explicitly_wins_and_its_socket_pointer_is_followed(own_home):
     node_data_dir().mkdir()
     make_node(own_home / "deep")
     (own_home / "deep" / "control.path").write_text("/run/short.sock")
@@ -158,11 +158,11 @@ def test_for_a_stopped_local_node_the_advice_is_local_up(own_home):
 
 
 @pytest.mark.parametrize("method", ["stat", "read_bytes"])
-def test_a_folder_of_another_user_is_reported_as_such(monkeypatch, method):
+def test_a_directory_of_another_user_is_reported_as_such(monkeypatch, method):
     def closed(path: Path) -> object:
         raise PermissionError(13, "Permission denied", str(path))
 
     monkeypatch.setattr(Path, method, closed)
-    with pytest.raises(ConfigError, match="another user's") as caught:
+    with pytest.raises(ConfigError, match="belongs to another user") as caught:
         meant_node()
     assert "move it away" not in str(caught.value)

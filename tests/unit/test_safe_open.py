@@ -1,4 +1,4 @@
-"""A node's file that is no file any more, or has a wrong size, is an error that names it, and nobody waits for it."""
+"""Opening a node's file whose type or size is damaged raises an error that names it, and never blocks."""
 
 import errno
 import os
@@ -11,9 +11,9 @@ from tests.support.odd_files import KINDS, lengthen, make_odd, without_root
 
 @pytest.mark.parametrize("flags", [os.O_RDONLY, os.O_RDWR])
 @pytest.mark.parametrize("kind", KINDS)
-def test_what_is_no_file_is_damaged(tmp_path, kind, flags):
+def test_anything_but_a_regular_file_counts_as_damaged(tmp_path, kind, flags):
     make_odd(tmp_path / "marker", kind)
-    with pytest.raises(OSError, match=f"no file, but {kind.split()[0]}.*/marker") as raised:
+    with pytest.raises(OSError, match=f"it is {kind.split()[0]}.*not a regular file.*/marker") as raised:
         open_file(tmp_path / "marker", flags)
     assert raised.value.errno == errno.EBADMSG
 

@@ -1,4 +1,4 @@
-"""What happens before anything else, in processes of their own: closed streams and other locales."""
+"""Process setup, tested in subprocesses: closed standard streams and non-UTF-8 locales."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""A process to signal."""
+"""A fixture with a process that tests can send signals to."""
 
 import subprocess
 import sys

@@ -65,7 +65,7 @@ def cluster(tmp_path, stand_ins):
     return LocalCluster(tmp_path / "root")
 
 
-async def test_the_first_node_founds_the_cluster_and_the_others_join(cluster, tmp_path, stand_ins):
+async def test_the_first_node_creates_the_cluster_and_the_others_join(cluster, tmp_path, stand_ins):
     """Invitations do not appear on a command line."""
     nodes = await cluster.up(3)
     assert [node.listen for node in nodes] == ["127.0.0.1:3000", "127.0.0.1:7000", "127.0.0.1:5000"]
@@ -79,7 +79,7 @@ async def test_the_first_node_founds_the_cluster_and_the_others_join(cluster, tm
     assert (sheet.read_text(), sheet.stat().st_mode & 0o077) == ("the sheet", 0)
 
 
-async def test_an_interrupted_founding_continues_with_its_recovery_sheet(tmp_path, stand_ins):
+async def test_an_interrupted_init_continues_with_its_recovery_sheet(tmp_path, stand_ins):
     founded = cluster_init.init(tmp_path / "root" / "n1" / "data", capacity=1 << 30)
     await LocalCluster(tmp_path / "root").up(1)
     assert (tmp_path / "root" / SHEET_NAME).read_text() == founded.recovery_sheet
@@ -198,7 +198,7 @@ async def test_a_node_is_created_with_the_requested_options(cluster, tmp_path, s
     assert [path.name for path in (tmp_path / "disk").iterdir()] == ["mine.txt"], "it is not the node's"
 
 
-async def test_the_first_node_is_founded_with_the_requested_options(tmp_path, stand_ins):
+async def test_the_first_node_is_initialised_with_the_requested_options(tmp_path, stand_ins):
     added = await LocalCluster(tmp_path / "root").add(wish=NodeWish("n7", port=9001, capacity=1 << 30))
     assert (added.name, added.listen, stand_ins.commands[-1][1][0]) == ("n7", "127.0.0.1:9001", "init")
     assert "--capacity" in stand_ins.commands[-1][1]
@@ -236,7 +236,7 @@ async def test_the_reason_why_a_node_cannot_connect_is_reported(cluster, world):
     await cluster.up(1)
     status = await world.client.status()
     alone = "not connected after 0 s: no leader is known"
-    for change, why in (({"leader": ""}, alone), ({"peers": []}, "no link to n1")):
+    for change, why in (({"leader": ""}, alone), ({"peers": []}, "no connection to n1")):
         world.answers[GetStatus] = msgspec.structs.replace(status, **change)
         with pytest.raises(NodeFailed, match=f"n1: .*{why}"):
             await cluster.wait_ready(timeout_s=0.1)

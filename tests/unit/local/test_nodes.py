@@ -141,12 +141,12 @@ async def test_nodes_started_together_learn_each_others_changed_ports(processes,
 
 async def test_a_failed_start_reports_the_reason(processes, stand_in, tmp_path):
     stand_in("import sys; sys.exit('dfs-core: the disk is on fire')")
-    with pytest.raises(NodeFailed, match=r"^n1: ended during its start: the disk is on fire$"):
+    with pytest.raises(NodeFailed, match=r"^n1: exited during startup: the disk is on fire$"):
         await processes.start(record(tmp_path), MagicMock())
     assert processes.look(record(tmp_path)).state == "crashed"
 
 
-async def test_a_node_without_its_disk_is_named_with_its_folder(processes, tmp_path):
+async def test_a_node_without_its_disk_is_named_with_its_directory(processes, tmp_path):
     away = msgspec.structs.replace(record(tmp_path), folder=str(tmp_path / "away" / "n1"))
     with pytest.raises(NodeFailed, match=r"^n1: .*away/n1 cannot be used: .*\. Check whether its disk is connected$"):
         await processes.start(away, MagicMock())
@@ -166,7 +166,7 @@ async def test_a_node_that_ignores_sigterm_is_killed(processes, stand_in, tmp_pa
     await processes.start(record(tmp_path), MagicMock())
     told, running = MagicMock(), record(tmp_path)
     await processes.stop(running, told)
-    assert [call.args[1] for call in told.call_args_list] == ["stopping", "does not stop; killing it"]
+    assert [call.args[1] for call in told.call_args_list] == ["stopping", "did not stop; killing it"]
     assert not process.is_running(running.pid, running.mark)
     assert processes.look(record(tmp_path)).state == "stopped"
 

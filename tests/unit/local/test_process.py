@@ -206,7 +206,7 @@ async def test_a_failed_command_is_reported_with_its_own_message(tmp_path):
 async def test_a_command_that_hangs_is_ended(tmp_path, monkeypatch):
     monkeypatch.setattr(process, "command", lambda *arguments: ["sleep", "60"])
     monkeypatch.setattr(process, "NODE_START_TIMEOUT_S", 0.1)
-    with pytest.raises(NodeFailed, match="did not end"):
+    with pytest.raises(NodeFailed, match="did not finish"):
         await run(plan(tmp_path), ["init"], {})
 
 

@@ -1,4 +1,4 @@
-"""The descriptions of a service, and how the operating system is asked to run it."""
+"""The unit files and property lists of services, and the calls to systemd and launchd that run them."""
 
 import os
 import plistlib
@@ -36,14 +36,14 @@ def test_a_node_that_must_not_start_again_is_not_started_again(machine):
     assert "RestartPreventExitStatus=2 15" in text.splitlines()
 
 
-def test_a_unit_of_the_system_may_write_to_the_nodes_folders_only(machine):
+def test_a_system_unit_may_write_only_to_the_nodes_directories(machine):
     plan = ServicePlan(machine / "a b", user="dfs", writes=(Path("/srv/100%"),))
     lines = service("dfs", system=True, folder=machine).text(plan).splitlines()
     assert f'ReadWritePaths="{machine}/a b" "/srv/100%%"' in lines
     assert {"User=dfs", "ProtectSystem=strict", "NoNewPrivileges=yes", "WantedBy=multi-user.target"} <= set(lines)
 
 
-def test_a_service_of_somebody_else_is_neither_replaced_nor_deleted(machine):
+def test_a_service_not_written_by_dfs_is_neither_replaced_nor_deleted(machine):
     found = service("dfs", system=False, folder=machine)
     found.path.write_text("[Service]\nExecStart=/opt/dfs/bin/dfs-core node\n")
     for act in (lambda: found.install(ServicePlan(machine)), found.remove):
@@ -115,7 +115,7 @@ def test_on_macos_a_job_of_the_system_can_write_its_log(machine, monkeypatch):
         found.install(ServicePlan(machine, user="nobody-has-this-name"))
 
 
-def test_on_macos_without_a_login_at_the_screen_a_job_of_the_system_is_named(machine, monkeypatch):
+def test_on_macos_without_a_desktop_login_the_error_suggests_a_system_job(machine, monkeypatch):
     """The domain of the user's desktop is missing then. Not tried on macOS."""
     monkeypatch.setattr(sys, "platform", "darwin")
     said = "Bootstrap failed: 125: Domain does not support specified action"
@@ -132,7 +132,7 @@ def test_a_machine_without_a_known_service_manager_says_so(monkeypatch, tmp_path
         service("dfs", system=False)
 
 
-def test_folders_are_kept_the_same_also_if_the_system_takes_no_service(machine, monkeypatch):
+def test_folders_are_synced_even_if_no_service_can_be_installed(machine, monkeypatch):
     """As after su, where systemd does not answer: the process then runs until the machine restarts."""
     monkeypatch.setenv("DFS_HOME", str(machine / "dfs"))
     monkeypatch.setenv("XDG_CONFIG_HOME", str(machine / "config"))
@@ -142,7 +142,7 @@ def test_folders_are_kept_the_same_also_if_the_system_takes_no_service(machine, 
     monkeypatch.setattr(folder_service, "subprocess", processes)
     (machine / "systemctl").write_text("#!/bin/sh\necho 'Failed to connect to bus' >&2\nexit 1\n")
     said = folder_service.keep_running()
-    assert "after a restart of this machine" in said and "log in directly" in said
+    assert "after each reboot" in said and "log in directly" in said
     assert "--system" not in said, "only the service of a node has this option"
     assert started == ["/"], "in the user's folder, Python would import files such as click.py"
     assert not [*(machine / "config").rglob("*.service")]

@@ -38,7 +38,7 @@ def node_folder(folder: Path, ready: dict[str, object] | None = None) -> None:
 
 
 @pytest.mark.parametrize("text", [b"", b"{", b'{"format": "x"}', b'{"nodes": [{}]}', b"\xff", b"\0" * 300])
-def test_a_damaged_state_file_is_made_again_from_the_folders_of_the_nodes(tmp_path, text, child):
+def test_a_damaged_state_file_is_rebuilt_from_the_nodes_directories(tmp_path, text, child):
     runs, ended, outside = tmp_path / "runs.sock", tmp_path / "ended.sock", tmp_path / "disk"
     for folder in ("n10", "unfinished/data", "not a node"):
         (tmp_path / "local" / folder).mkdir(parents=True)
@@ -62,7 +62,7 @@ def test_a_damaged_state_file_is_replaced_and_kept_under_another_name(tmp_path):
     node_folder(tmp_path / "n1")
     assert state.mend(tmp_path) == ""
     (tmp_path / state.STATE_NAME).write_bytes(b"{")
-    assert "made again from the folders of the nodes (n1)" in state.mend(tmp_path)
+    assert "rebuilt from the nodes' directories (n1)" in state.mend(tmp_path)
     assert state.mend(tmp_path) == ""
     assert [node.name for node in state.load(tmp_path).nodes] == ["n1"]
     assert (tmp_path / "cluster.json.damaged").read_bytes() == b"{"
@@ -132,7 +132,7 @@ def test_missing_options_of_a_node_have_defaults(tmp_path):
     assert record_of(wish, tmp_path) == NodeRecord("n5", 5002)
 
 
-def test_given_options_are_kept_and_the_folder_has_the_name(tmp_path, monkeypatch):
+def test_given_options_are_kept_and_the_directory_is_named_after_the_node(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
     assert with_defaults(NodeWish("tea", port=9000), tmp_path, ClusterRecord()).folder == str(tmp_path / "tea")
     wish = with_defaults(NodeWish("tea", "~/disk/tea", 9000, 5 << 30), tmp_path / "local", ClusterRecord())
@@ -156,13 +156,13 @@ def test_given_options_are_kept_and_the_folder_has_the_name(tmp_path, monkeypatc
         ({"capacity": 2**61}, "any disk"),
     ],
 )
-def test_a_wish_that_cannot_be_met_is_refused(tmp_path, wish, problem):
+def test_an_invalid_node_request_is_refused(tmp_path, wish, problem):
     assert said(tmp_path, capacity=8 * MIB) == {}
     ((option, text),) = said(tmp_path, **wish).items()
     assert option in wish and problem in text
 
 
-def test_a_data_folder_is_new_empty_or_from_an_interrupted_start(tmp_path):
+def test_a_data_directory_is_new_empty_or_from_an_interrupted_start(tmp_path):
     own, full, node = tmp_path / "own", tmp_path / "full", tmp_path / "node"
     interrupted = tmp_path / "local" / "n2"
     for folder in (own / "data", full, node / "data", interrupted / "data", own / "lost+found"):
@@ -172,33 +172,37 @@ def test_a_data_folder_is_new_empty_or_from_an_interrupted_start(tmp_path):
     assert said(tmp_path, folder=str(tmp_path / "new" / "er")) == {}
     assert said(tmp_path, folder=str(own)) == {}
     assert said(tmp_path) == {}, "it is continued"
-    contained = "it is not empty (it contains 'letter.txt'); choose a new or empty folder"
+    contained = "it is not empty (it contains 'letter.txt'); choose a new or empty directory"
     assert said(tmp_path, folder=str(full)) == {"folder": contained}
     assert "already contains a node" in said(tmp_path, folder=str(node))["folder"]
     assert "this is a file" in said(tmp_path, folder=str(full / "letter.txt"))["folder"]
     assert "is a file" in said(tmp_path, folder=str(full / "letter.txt" / "x"))["folder"]
 
 
-def test_data_folders_are_neither_shared_nor_nested(tmp_path):
+def test_data_directories_are_neither_shared_nor_nested(tmp_path):
     nodes = (NodeRecord("n1", 3000), NodeRecord("tea", 7000, folder=str(tmp_path / "disk" / "tea")))
     known = ClusterRecord(made=2, nodes=nodes)
-    assert "this is the folder of n1" in said(tmp_path, known, folder=str(tmp_path / "local" / "n1"))["folder"]
-    assert "this is the folder of tea" in said(tmp_path, known, folder=str(tmp_path / "disk" / "tea" / "in"))["folder"]
-    assert "this folder contains tea" in said(tmp_path, known, folder=str(tmp_path / "disk"))["folder"]
+    assert "this is the directory of n1" in said(tmp_path, known, folder=str(tmp_path / "local" / "n1"))["folder"]
+    assert (
+        "this is the directory of tea" in said(tmp_path, known, folder=str(tmp_path / "disk" / "tea" / "in"))["folder"]
+    )
+    assert "this directory contains tea" in said(tmp_path, known, folder=str(tmp_path / "disk"))["folder"]
     for place in (tmp_path / "local", tmp_path):
-        assert "this folder contains the cluster's own" in said(tmp_path, ClusterRecord(), folder=str(place))["folder"]
+        assert (
+            "this directory contains the cluster's own" in said(tmp_path, ClusterRecord(), folder=str(place))["folder"]
+        )
 
 
-def test_a_read_only_folder_is_refused(tmp_path, monkeypatch):
+def test_a_read_only_directory_is_refused(tmp_path, monkeypatch):
     shut = tmp_path / "shut"
     shut.mkdir()
     # root may write everywhere
     monkeypatch.setattr(os, "access", lambda path, mode: not str(path).startswith(str(shut)))
     assert "no permission to write" in said(tmp_path, folder=str(shut))["folder"]
-    assert "no permission to create a folder in" in said(tmp_path, folder=str(shut / "in"))["folder"]
+    assert "no permission to create a directory in" in said(tmp_path, folder=str(shut / "in"))["folder"]
 
 
-def test_a_folder_with_other_data_is_refused(tmp_path, monkeypatch):
+def test_a_directory_with_other_data_is_refused(tmp_path, monkeypatch):
     (tmp_path / "theirs" / "data").mkdir(parents=True)
     stat = Path.stat
 
@@ -218,7 +222,7 @@ def test_an_occupied_port_is_refused_with_a_free_one(tmp_path, monkeypatch):
         told = said(tmp_path, port=taken)["port"]
     assert told.startswith(f"port {taken} is in use by another program; ")
     assert told.endswith(" is free")
-    assert said(tmp_path, port=3000)["port"].startswith("port 3000 is n1's; ")
+    assert said(tmp_path, port=3000)["port"].startswith("port 3000 is used by n1; ")
 
 
 def test_an_invitation_must_be_for_a_node_of_this_cluster(tmp_path):

@@ -1,4 +1,6 @@
-"""What reads and writes sockets runs under both loops; the rest under the plain one, and under uvloop in real nodes."""
+"""Socket tests run under both asyncio's event loop and uvloop; the rest only under asyncio's (real nodes use
+uvloop).
+"""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""Two Connections and a fake wire between them: what transport tests without a socket stand on."""
+"""Two Connections joined by a fake wire, for transport tests that need no socket."""
 
 from typing import TypeVar
 
@@ -62,7 +62,7 @@ class Pair:
                 self.heard[target] += target.events()
 
     def forget(self) -> None:
-        """Start collecting events anew."""
+        """Discard the events collected so far."""
         for events in self.heard.values():
             events.clear()
 

@@ -1,4 +1,4 @@
-"""Real sockets for transport tests: identities, a node that answers a little of everything, ways to reach it."""
+"""Helpers for transport tests over real sockets: identities, a small test node, and ways to connect to it."""
 
 import asyncio
 import random

@@ -1,4 +1,4 @@
-"""The control socket's place: in the data folder, or where the data folder points, and never where others may enter."""
+"""The control socket is in the data directory or at a path recorded there, and never accessible to other users."""
 
 import os
 import shutil
@@ -37,7 +37,7 @@ def deep(tmp_path: Path) -> Path:
     return folder
 
 
-def test_the_socket_is_in_the_data_folder_when_its_path_is_short_although_the_folder_is_missing(short):
+def test_a_short_data_directory_holds_the_socket_even_if_the_directory_is_missing(short):
     assert control_socket_path(short) == short / "control.sock" == find_control_socket(short)
     assert list(short.iterdir()) == []
     assert find_control_socket(short / "away") == short / "away" / "control.sock"
@@ -52,7 +52,7 @@ def test_the_length_of_a_socket_path_counts_in_bytes(short, state):
     assert control_socket_path(exceeds).parent != exceeds
 
 
-def test_for_a_long_path_the_socket_is_in_a_folder_of_the_user(deep, state):
+def test_for_a_long_path_the_socket_is_in_a_directory_of_the_user(deep, state):
     path = control_socket_path(deep)
     assert path.parent == state / "dfs"
     assert path.parent.stat().st_mode & 0o777 == 0o700
@@ -64,21 +64,21 @@ def test_for_a_long_path_the_socket_is_in_a_folder_of_the_user(deep, state):
     assert control_socket_path(other) != path
 
 
-def test_the_same_folder_by_a_relative_path_has_the_same_socket(deep, state, monkeypatch):
+def test_the_same_directory_by_a_relative_path_has_the_same_socket(deep, state, monkeypatch):
     path = control_socket_path(deep)
     monkeypatch.chdir(deep.parent)
     assert control_socket_path(Path(deep.name)) == path
     assert find_control_socket(Path(deep.name)) == path
 
 
-def test_a_data_folder_moved_to_a_short_path_contains_its_socket_again(short, deep, state):
+def test_a_data_directory_moved_to_a_short_path_contains_its_socket_again(short, deep, state):
     control_socket_path(deep)
     moved = Path(shutil.move(deep, short / "moved"))  # perhaps to another disk
     assert control_socket_path(moved) == moved / "control.sock" == find_control_socket(moved)
     assert list(moved.iterdir()) == []
 
 
-def test_the_socket_is_not_in_a_folder_that_is_deleted_at_logout(short, deep, monkeypatch):
+def test_the_socket_is_not_in_a_directory_that_is_deleted_at_logout(short, deep, monkeypatch):
     monkeypatch.delenv("XDG_STATE_HOME", raising=False)
     monkeypatch.setenv("HOME", str(short / "ann"))
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(short / "run"))
@@ -87,7 +87,7 @@ def test_the_socket_is_not_in_a_folder_that_is_deleted_at_logout(short, deep, mo
 
 
 @pytest.mark.parametrize("kind", ["open to others", "a link", "a file"])
-def test_a_folder_that_others_can_access_is_not_used(deep, state, monkeypatch, kind):
+def test_a_directory_that_others_can_access_is_not_used(deep, state, monkeypatch, kind):
     if kind == "open to others":
         (state / "dfs").mkdir()
         (state / "dfs").chmod(0o755)
@@ -100,17 +100,17 @@ def test_a_folder_that_others_can_access_is_not_used(deep, state, monkeypatch, k
     assert control_socket_path(deep).parent == state / "ann/.local/state/dfs"
 
 
-def test_without_a_folder_of_this_user_the_error_gives_advice(deep, state, monkeypatch):
+def test_without_a_private_directory_the_error_gives_advice(deep, state, monkeypatch):
     monkeypatch.setenv("HOME", str(state))
     monkeypatch.setattr(os, "geteuid", lambda: 10**CONTROL_PATH_BYTES_MAX)  # with it, no path in /tmp is short enough
-    with pytest.raises(StoreError, match=r"not a private folder of yours.*XDG_STATE_HOME"):
+    with pytest.raises(StoreError, match=r"not a private directory of yours.*XDG_STATE_HOME"):
         control_socket_path(deep)
 
 
 @pytest.mark.parametrize("content", [b"", b"relative", b"/a\0b", b"/" + b"x" * 4096])
 def test_a_pointer_file_without_a_socket_is_an_error(tmp_path, content):
     (tmp_path / "control.path").write_bytes(content)
-    with pytest.raises(StoreError, match="start the node again"):
+    with pytest.raises(StoreError, match="restart the node"):
         find_control_socket(tmp_path)
 
 

@@ -1,4 +1,4 @@
-"""Lanes over real sockets: chunks travel beside the link, and nothing depends on it."""
+"""Lanes over real sockets: chunks use separate connections, and fall back to the link when a lane fails."""
 
 import asyncio
 import socket
@@ -162,7 +162,7 @@ async def test_the_number_of_lanes_is_limited():
             await link.call(AskLane(), timeout_s=5)
 
 
-async def test_a_peer_without_lanes_is_asked_for_none(monkeypatch):
+async def test_no_lane_is_requested_from_a_peer_without_lane_support(monkeypatch):
     monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 1)
     async with meshed(ANN, BEN) as (ann, ben):
         link = await only_link(ann, ben)

@@ -1,4 +1,4 @@
-"""Deadlines: what must come when, when to ask, and that one's own sleep is not the other's silence."""
+"""Connection deadlines: timeouts, pings, and that time while this process is suspended does not count as silence."""
 
 import pytest
 
@@ -43,7 +43,7 @@ def test_a_silent_link_is_pinged_every_interval_until_it_ends():
     tokens = [deadlines.ping(float(second)) for second in range(1, int(LINK_SILENT_S)) if not deadlines.missed(second)]
     assert None not in tokens
     assert len(set(tokens)) == LINK_SILENT_S - 1
-    assert "nothing heard" in deadlines.missed(LINK_SILENT_S)
+    assert "no response" in deadlines.missed(LINK_SILENT_S)
 
 
 def test_a_busy_link_is_pinged_occasionally():
@@ -67,7 +67,7 @@ def test_answers_to_pings_are_measured_once_also_when_later_pings_were_sent():
     assert deadlines.slow_s == 4.375  # the first one, and an eighth of the way to the second
 
 
-def test_a_message_that_arrives_slowly_counts_as_a_slow_line():
+def test_a_message_that_arrives_slowly_counts_as_a_slow_network():
     deadlines = greeted()
     deadlines.heard(10.0, mid_frame=True, completed=False)
     deadlines.heard(12.0, mid_frame=True, completed=False)
@@ -77,7 +77,7 @@ def test_a_message_that_arrives_slowly_counts_as_a_slow_line():
 
 
 @pytest.mark.parametrize(("round_trip_s", "silent_s"), [(0, LINK_SILENT_S), (2, 2 * LINK_SILENT_S)])
-def test_silence_ends_a_link_and_a_slow_line_may_be_silent_for_longer(round_trip_s, silent_s):
+def test_silence_ends_a_link_and_a_slow_network_extends_the_timeout(round_trip_s, silent_s):
     deadlines = greeted()
     token = deadlines.ping(1.0)
     heard_at = 1.0 + round_trip_s
@@ -86,7 +86,7 @@ def test_silence_ends_a_link_and_a_slow_line_may_be_silent_for_longer(round_trip
     for second in range(1, int(silent_s)):
         assert deadlines.missed(heard_at + second) == ""
         deadlines.ping(heard_at + second)
-    assert deadlines.missed(heard_at + silent_s) == f"nothing heard for {silent_s:.0f} s"
+    assert deadlines.missed(heard_at + silent_s) == f"no response for {silent_s:.0f} s"
 
 
 def test_a_local_client_may_be_silent_or_suspended_within_a_frame_for_any_time():
@@ -107,7 +107,7 @@ def test_time_while_this_machine_slept_is_not_silence_of_the_peer(slept_s):
     while not (reason := deadlines.missed(now)):
         deadlines.ping(now)
         now += 0.5
-    assert "nothing heard" in reason
+    assert "no response" in reason
     assert LINK_SILENT_S - 2 <= now - slept_s <= LINK_SILENT_S + 1
 
 

@@ -1,4 +1,4 @@
-"""Announcements over real multicast on the loopback interface, and what is made of senseless ones."""
+"""mDNS announcements over real multicast on the loopback interface, and the handling of invalid ones."""
 
 import asyncio
 import socket
@@ -53,7 +53,7 @@ def announced(node: NodeId, *addresses: str) -> Announcement:
     return Announcement(cluster_tag(ClusterId(b"c" * 16)), node_tag(node), addresses)
 
 
-async def test_a_node_that_announces_itself_is_heard_and_found_by_its_id():
+async def test_a_node_that_announces_itself_is_discovered_and_found_by_its_id():
     node = some_node()
     own = announced(node, "127.0.0.1:7421")
     heard: asyncio.Queue[Announcement] = asyncio.Queue()
@@ -76,7 +76,7 @@ async def test_a_node_that_announces_itself_is_heard_and_found_by_its_id():
 async def test_without_multicast_the_node_still_works(caplog):
     nowhere = Discovery(lambda found: None, interfaces=("192.0.2.1",))
     assert not await nowhere.start(announced(some_node(), "192.0.2.1:1"))
-    assert "no discovery" in caplog.text
+    assert "cannot discover nodes" in caplog.text
     await nowhere.close()
     await nowhere.close()
 

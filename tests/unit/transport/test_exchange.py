@@ -1,4 +1,4 @@
-"""What one end of an exchange may do, and what it is told when the other one fails. Streams: test_link.py."""
+"""The API of an exchange, and the errors that one end gets when the other fails. Streams are in test_link.py."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -44,7 +44,7 @@ async def test_events_are_read_before_the_error_that_ends_them():
 
     async with answered_by(handler) as link, await link.open(AskMembers(1), timeout_s=5) as exchange:
         assert [await exchange.interim(), await exchange.interim()] == [EventsDropped(1), EventsDropped(2)]
-        with pytest.raises(RemoteProtocolError, match="no event"):
+        with pytest.raises(RemoteProtocolError, match="not a valid event"):
             await exchange.interim()
         for read in (exchange.interim(), exchange.reply(timeout_s=5), exchange.reply(timeout_s=5)):
             with pytest.raises(KeyNotFound):
@@ -79,7 +79,7 @@ async def test_a_lost_link_ends_each_call_that_waits_and_each_later_one(name):
         assert exchange.cancelled.is_set()
 
 
-async def test_an_exception_ends_the_exchange_that_it_leaves():
+async def test_an_exception_in_the_with_block_ends_the_exchange():
     async with linked() as (here, _, _, answers):
         with pytest.raises(ChunkNotFound):
             async with await here.open(StoreChunk(b"a", 6), timeout_s=5) as exchange:

@@ -1,4 +1,4 @@
-"""Open files over the control socket: used once by who names them, and closed whatever happens to their lender."""
+"""File descriptors passed over the control socket: each is used once, and closed whatever happens to the client."""
 
 import asyncio
 import os
@@ -158,7 +158,7 @@ async def test_an_older_node_gets_no_open_files(files, link, file):
             assert opened(file) == 1
 
 
-async def test_a_node_that_accepts_no_files_refuses_at_once(file, tmp_path):
+async def test_a_node_that_accepts_no_files_refuses_immediately(file, tmp_path):
     with file.open("rb") as mine:
         async with controlled(tmp_path), client(tmp_path) as link, lent(link, mine.fileno(), file) as token:
             assert not token

@@ -1,4 +1,4 @@
-"""HELLO: what comes back, what is agreed, what is refused."""
+"""The HELLO handshake: encoding, negotiation and rejection."""
 
 import contextlib
 
@@ -30,7 +30,7 @@ def test_a_newer_hello_is_understood():
     assert agree(hello(), heard, dialled=True).protocol == PROTOCOL_MAX
 
 
-def test_an_empty_hello_cannot_be_agreed_with():
+def test_negotiation_fails_with_an_empty_hello():
     heard = decode_hello(b"\x80")
     assert heard == Hello()
     with pytest.raises(HelloRefused):

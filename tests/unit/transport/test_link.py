@@ -1,4 +1,4 @@
-"""Links over real TLS sockets: requests, streams, giving up, getting lost."""
+"""Links over real TLS sockets: requests, streams, cancellation and lost connections."""
 
 import asyncio
 import gc

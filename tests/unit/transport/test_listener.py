@@ -1,4 +1,4 @@
-"""Listening: which connections are accepted, and limits for strangers."""
+"""Listening: which connections are accepted, and the limits for unauthenticated peers."""
 
 import asyncio
 import os
@@ -66,7 +66,7 @@ async def answer_to(noise, opening):
     [
         (EVE, {}, "may not know this node as a member", "certificate is not in this node's member list"),
         (BEN, {"cluster": b"d" * 16}, "another cluster", "another cluster"),
-        (BEN, {"node": CAT.node_id.digest}, "", "another node than its certificate"),
+        (BEN, {"node": CAT.node_id.digest}, "", "does not match its certificate"),
         (BEN, {"purpose": "control"}, "", "is not allowed for the role 'full'"),
         (BEN, {"purpose": "join"}, "", "is not allowed for the role 'full'"),
         (BEN, {"purpose": "whatever"}, "", "is not allowed for the role 'full'"),
@@ -119,10 +119,10 @@ async def test_without_a_certificate_only_redeeming_is_allowed():
         for request in (AskMembers(1), StoreChunk(b"a", 1), GetStatus()):
             with pytest.raises(NotAllowed, match="role 'joiner'"):
                 await link.call(request, timeout_s=5)
-        with pytest.raises(RemoteProtocolError, match="no answer to Redeem"):
+        with pytest.raises(RemoteProtocolError, match="not a valid reply to Redeem"):
             await link.call(Redeem(b"", b"", b"", "", 0, []), timeout_s=5)
         assert [type(request) for request in node.answers.started] == [Redeem]
-        with pytest.raises(Exception, match="accepts no message"):
+        with pytest.raises(Exception, match="exceeds the other side's limit"):
             await link.call(Redeem(bytes(70_000), b"", b"", "", 0, []), timeout_s=5)
         await link.close()
 
@@ -191,7 +191,7 @@ async def test_another_user_on_the_control_socket_is_disconnected(tmp_path, monk
     async with controlled(tmp_path) as answers:
         with pytest.raises(PeerUnreachable):
             await connect_local(tmp_path / "control")
-        assert "control socket: dropped" in caplog.text and f"not for user {os.getuid() + 1}" in caplog.text
+        assert "control socket: dropped" in caplog.text and f"not user {os.getuid() + 1}" in caplog.text
         assert answers.started == []
 
 
@@ -219,7 +219,7 @@ async def test_connections_beyond_the_limit_are_closed(caplog, monkeypatch):
     sockets = await bind_tcp("127.0.0.1", 0)
     acceptor.start(sockets)
     dialled = [await asyncio.open_connection("127.0.0.1", sockets[0].getsockname()[1]) for _ in range(3)]
-    await until(lambda: "2 links are open already" in caplog.text)
+    await until(lambda: "2 connections are already open" in caplog.text)
     assert len(greeting) == 2
     await acceptor.close()
     for each in greeting:

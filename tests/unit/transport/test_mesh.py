@@ -247,7 +247,7 @@ async def test_a_suggested_address_is_used_only_if_the_key_matches():
         await until(lambda: ben.id in ann.mesh.alive())
 
 
-async def test_a_removed_member_loses_its_links_at_once():
+async def test_a_removed_member_loses_its_links_immediately():
     async with joined(ANN, BEN, CAT) as (ann, ben, cat):
         asking = asyncio.create_task(cat.mesh.call(ann.id, FetchChunk(b"later 10"), timeout_s=30))
         await ann.answers.begun.wait()
@@ -272,7 +272,7 @@ async def test_a_new_member_is_accepted_without_a_restart():
         await until(lambda: connected(ann, ben))
 
 
-async def test_a_changed_role_applies_at_once():
+async def test_a_changed_role_applies_immediately():
     async with joined(ANN, BEN) as (ann, ben):
         before = list(links(ben, ann))
         introduce([ann, ben], [ann.member(), ben.member("vault")])
@@ -355,7 +355,7 @@ async def test_bytes_can_be_sent_and_received():
         assert fetched == content(100_000)
         lanes, ann.mesh.lanes = ann.mesh.lanes, None  # a lane would stand still until it is given up
         for odd in (b"short 1000", b"long 1000", b"any 2000000"):
-            with pytest.raises(RemoteProtocolError, match="announced"):
+            with pytest.raises(RemoteProtocolError, match="announces"):
                 await ann.mesh.fetch_bytes(ben.id, FetchChunk(odd), size_max=MIB, timeout_s=20)
         with pytest.raises(PeerTimeout):
             await ann.mesh.call(ben.id, AskChunks(b"a"), timeout_s=0.05)
@@ -381,7 +381,7 @@ async def test_operators_are_served_and_disconnected_when_removed():
         await joiner.close()
 
 
-async def test_when_the_network_is_back_all_others_are_expected():
+async def test_when_the_network_is_back_all_peers_are_expected_to_reconnect():
     """Not only the first one: a node that slept for an hour lost them all long ago."""
     async with joined(ANN, BEN, CAT) as (ann, ben, cat):
         ann.clock.behind_s = RETURN_S
@@ -464,7 +464,7 @@ def peer_with_link(heard_at):
     return peer
 
 
-def test_a_peer_is_up_while_it_is_heard_on_any_link():
+def test_a_peer_is_up_while_data_arrives_on_any_link():
     peer = Peer(MEMBER, 0.0, Random(1))
     status = peer.status(1.0)
     assert (status.state, status.seen_s, status.rtt_s, status.error) == ("unknown", -1, -1, "not connected yet")
@@ -474,11 +474,11 @@ def test_a_peer_is_up_while_it_is_heard_on_any_link():
     assert (status.state, status.seen_s, status.rtt_s) == ("up", 1.0, 0.5)
     assert (status.sent_bytes, status.received_bytes, status.address) == (7, 8, "h:1")
     silent = 5.0 + SUSPECT_AFTER_S
-    assert [(peer.up(at), peer.why_down(at)) for at in (6.0, silent)] == [(True, ""), (False, "nothing heard for 3 s")]
+    assert [(peer.up(at), peer.why_down(at)) for at in (6.0, silent)] == [(True, ""), (False, "no response for 3 s")]
     assert [peer.status(at).state for at in (silent, 5.0 + DOWN_AFTER_S)] == ["suspect", "down"]
 
 
-def test_a_lost_link_makes_a_peer_suspect_at_once():
+def test_a_lost_link_makes_a_peer_suspect_immediately():
     peer = peer_with_link(5.0)
     peer.links.clear()
     peer.error = "pulled the plug"
@@ -519,7 +519,7 @@ Seen = namedtuple("Seen", "dialled via", defaults=[None])  # one side's view of 
 
 
 @pytest.mark.parametrize(("here", "there"), [(SMALL, LARGE), (LARGE, SMALL)])
-def test_of_two_links_both_sides_keep_the_direct_one_that_of_the_smaller_id_or_else_the_newer(here, there):
+def test_both_sides_choose_the_same_of_two_links_by_directness_then_dialler_id_then_age(here, there):
     newer_stays = partial(stays, here=here, there=there)
     assert newer_stays(Seen(True), Seen(False)) is (here is SMALL)
     assert newer_stays(Seen(False), Seen(True)) is (here is LARGE)

@@ -73,9 +73,9 @@ def by_reason(value: object) -> str:
         (encode_frame(Kind.RESET, b"", id_=9), "which does not exist"),
         (message_frame(REPLY, Done(), 8), "which does not exist"),
         (encode_frame(Kind.MESSAGE, b"\x91\xa3odd", flags=REQUEST, id_=1), "not a message"),
-        (encode_header(Kind.MESSAGE, REQUEST, 1, 65537), "at most 65536"),
-        (request_frame(1) + encode_header(Kind.DATA, 0, 1, 1025), "at most 1024"),
-        (b"".join(map(request_frame, (1, 3, 5, 7))), "more than 3 requests"),
+        (encode_header(Kind.MESSAGE, REQUEST, 1, 65537), "exceeds 65536"),
+        (request_frame(1) + encode_header(Kind.DATA, 0, 1, 1025), "exceeds 1024"),
+        (b"".join(map(request_frame, (1, 3, 5, 7))), "more than 3 concurrent requests"),
         (request_frame(1) + data_frame(1, bytes(900)) + data_frame(1, bytes(101)), "credit for 100"),
         (request_frame(1) + data_frame(1, b"x", END) + data_frame(1, b"y"), "after the end"),
         (request_frame(1, REQUEST | LAST) + data_frame(1, b"y"), "after the end"),
@@ -209,7 +209,7 @@ def test_a_message_of_the_maximum_size_passes_and_a_larger_one_is_refused():
 def test_each_side_respects_the_limits_of_the_other():
     small = hello(message_bytes_max=65536, frame_bytes_max=1024)
     pair = Pair(listener=small)
-    with pytest.raises(LocalProtocolError, match="accepts no message"):
+    with pytest.raises(LocalProtocolError, match="exceeds the other side's limit"):
         pair.dialler.send_request(AskChunks(bytes(65536)), last=True)
     exchange = pair.dialler.send_request(StoreChunk(b"a", 5000), last=False)
     pair.dialler.send_data(exchange, memoryview(bytes(5000)), last=True)

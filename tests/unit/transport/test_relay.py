@@ -1,4 +1,4 @@
-"""Two nodes that nobody can dial talk through a third one, over real sockets."""
+"""Two nodes that accept no incoming connections communicate through a third, over real sockets."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -37,7 +37,7 @@ def reached(ann, ben):
     return ben.id in ann.mesh.alive() and ann.id in ben.mesh.alive()
 
 
-async def test_nodes_that_nobody_can_dial_talk_through_a_third_one(monkeypatch):
+async def test_nodes_that_cannot_be_dialled_connect_through_a_third_one(monkeypatch):
     passed = bytearray()
     send = Exchange.send
 
@@ -63,7 +63,7 @@ async def test_nodes_that_nobody_can_dial_talk_through_a_third_one(monkeypatch):
         assert not any(isinstance(request, StoreChunk) for request in cat.answers.started)
 
 
-async def test_a_direct_way_replaces_the_relay(monkeypatch):
+async def test_a_direct_link_replaces_the_relay(monkeypatch):
     monkeypatch.setattr(mesh, "DIRECT_AGAIN_S", 0.05)
     async with apart() as (ann, ben, _):
         await until(lambda: reached(ann, ben))
@@ -99,7 +99,7 @@ async def test_a_relay_serves_a_limited_number_of_connections(limit, monkeypatch
         await until(lambda: reached(ann, ben))
         monkeypatch.setattr(relay, limit, 1)
         dialler, other = (ann, ben) if links(ann, ben)[0].dialled else (ben, ann)
-        with pytest.raises(NotAllowed, match="too many relays"):
+        with pytest.raises(NotAllowed, match="too many relayed connections"):
             await relay.open_way(links(dialler, cat)[0], other.id)
 
 
@@ -122,18 +122,18 @@ async def test_a_node_that_reads_nothing_costs_its_relay_one_window(monkeypatch)
             await join_through(await relay.open_way(link, ben.id), ann, ben, timeout_s=0.05)
 
 
-async def test_who_joins_cannot_use_a_relay():
+async def test_a_joining_node_cannot_use_a_relay():
     async with apart() as (ann, ben, cat):
         way = await relay.open_way(await way_to(ann, ben, cat), ben.id)
         with pytest.raises(PeerUnreachable, match="after the handshake"):
             await join_through(way, ann, ben, timeout_s=30)
 
 
-async def test_only_own_links_are_relayed_and_only_to_nodes_that_know_relays(monkeypatch):
+async def test_a_relay_uses_only_direct_links_to_nodes_that_support_relaying(monkeypatch):
     monkeypatch.setattr("dfs_core.transport.hello.PROTOCOL_MAX", 5)
     async with apart() as (ann, ben, cat):
         link = await way_to(ann, ben, cat)
-        with pytest.raises(PeerUnreachable, match="knows no relays"):
+        with pytest.raises(PeerUnreachable, match="too old for relaying"):
             await relay.open_way(link, ben.id)
         await asyncio.sleep(0.1)
         assert ben.id not in ann.mesh.alive()

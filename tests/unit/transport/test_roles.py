@@ -1,4 +1,4 @@
-"""Which role may send which message. The rights of vaults, joiners and the recovery role are written out here."""
+"""Which role may send which message. The permissions of vaults, joiners and the recovery role are listed in full."""
 
 import pytest
 
@@ -23,7 +23,7 @@ def sent_by(role: str) -> set[str]:
     return {tag_of(kind) for kind in ALL_MESSAGES if role in senders_of(kind)}
 
 
-def test_vaults_joining_nodes_and_the_recovery_sheet_have_exactly_these_rights():
+def test_vaults_joining_nodes_and_the_recovery_sheet_have_exactly_these_permissions():
     """Written out on purpose: a message declared for one of them by mistake is seen here."""
     assert sent_by("vault") == VAULT
     assert sent_by("joiner") == {"redeem"}
@@ -49,7 +49,7 @@ def test_control_requests_are_for_clients_and_not_for_nodes():
     assert sent_by("local") - sent_by("operator") == secrets, "secrets are for the node's own machine"
 
 
-def test_an_operator_is_told_where_to_run_what_is_for_the_nodes_machine():
+def test_an_operator_is_told_to_run_local_only_commands_on_a_full_node():
     assert "on the machine of a full node" in refusal("operator", RotateSecret())
 
 

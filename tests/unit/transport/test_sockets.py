@@ -264,7 +264,7 @@ async def test_a_connection_that_cannot_send_its_goodbye_is_aborted(monkeypatch)
     [
         ("TLSV1_ALERT_UNKNOWN_CA", "does not have this node's certificate"),
         ("SSLV3_ALERT_CERTIFICATE_UNKNOWN", "does not have this node's certificate"),
-        ("WRONG_VERSION_NUMBER", "no node of dfs: it does not use TLS (wrong version number)"),
+        ("WRONG_VERSION_NUMBER", "not a dfs node: it does not use TLS (wrong version number)"),
         ("INTERNAL_ERROR", "TLS: internal error"),
     ],
 )
@@ -355,7 +355,7 @@ async def test_a_socket_of_another_user_is_distinguished_from_an_unused_one(tmp_
 
     (tmp_path / "s").touch()
     monkeypatch.setattr(socket.socket, "connect", refuse)
-    with pytest.raises(NotAllowed, match="who alone may control the node"):
+    with pytest.raises(NotAllowed, match="only that user may control the node"):
         await open_local(tmp_path / "s", timeout_s=5)
 
 

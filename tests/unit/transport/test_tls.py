@@ -1,4 +1,4 @@
-"""TLS contexts: who is accepted, and when contexts are built again."""
+"""TLS contexts: which certificates are accepted, and when the contexts are rebuilt."""
 
 import contextlib
 import os
