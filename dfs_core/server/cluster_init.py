@@ -1,4 +1,7 @@
-"""`init`: makes the folder of a new cluster's first node. `dfs-core node` starts the node afterwards."""
+"""Create a new cluster (`dfs-core init`) by writing the data directory of its first node.
+
+The node is not started here: `dfs-core node` does that afterwards.
+"""
 
 from __future__ import annotations
 
@@ -35,23 +38,23 @@ from dfs_core.server.members.heartbeat import save_members
 from dfs_core.store.data_dir import DataFolder, Marker
 from dfs_core.store.open import claimed_objects
 
-ROUNDED_TO = GIB  # so that several nodes on one disk offer the same capacity
+ROUNDED_TO = GIB  # the default capacity is rounded to this, so that nodes on one disk offer the same
 
 
 def capacity_to_offer(data_dir: Path, capacity: int | None, *, chunks: str = "") -> int:
-    """The capacity of a new node in `data_dir`: `capacity` bytes, by default nine tenths of the free space.
+    """Return the capacity in bytes of a new node in `data_dir`: `capacity` if given, else 90% of the free disk space.
 
-    `chunks`: their address in object storage. StoreFull: the disk has too little space for a node. InvalidInput: in
-    object storage, the capacity must be given.
+    `chunks` is the URL of the node's chunks if they are kept in object storage. Raises InvalidInput if `chunks` is
+    given without `capacity`, and StoreFull if the disk has too little free space for a node.
     """
     if chunks and capacity is None:
-        raise InvalidInput("with --chunks, give also --capacity, as 500G: object storage has no size of its own")
+        raise InvalidInput("--chunks also needs --capacity, such as 500G, because object storage has no fixed size")
     free = disk_of_new(data_dir).free
     needed = RESERVE_BYTES_MIN + RESERVE_FILE_BYTES
     if free < needed:
         raise StoreFull(
             f"the disk of {data_dir} has {free // MIB} MiB free, but a new node needs {needed // MIB} MiB: free some "
-            "space, or choose a folder on another disk with --data-dir"
+            "space, or choose a directory on another disk with --data-dir"
         )
     return _rounded(free) if capacity is None else capacity
 
@@ -61,7 +64,7 @@ def _rounded(free: int) -> int:
 
 
 class DiskUsage(NamedTuple):
-    """Bytes of a disk."""
+    """The total, used and free space of a disk, in bytes."""
 
     total: int
     used: int
@@ -69,14 +72,17 @@ class DiskUsage(NamedTuple):
 
 
 def disk_of_new(data_dir: Path) -> DiskUsage:
-    """The disk on which this folder is or would be. StoreError."""
-    place = data_dir.absolute()
+    """Return the usage of the disk that holds `data_dir`, which need not exist yet.
+
+    Raises StoreError if the disk cannot be inspected.
+    """
+    path = data_dir.absolute()
     try:
-        while not place.exists():
-            place = place.parent
-        return DiskUsage(*shutil.disk_usage(place))
+        while not path.exists():
+            path = path.parent
+        return DiskUsage(*shutil.disk_usage(path))
     except OSError as error:
-        raise StoreError(f"{place}: {error.strerror}") from error
+        raise StoreError(f"{path}: {error.strerror}") from error
 
 
 FOUND_AT = 1  # log index of the first entry
@@ -84,7 +90,7 @@ FOUND_AT = 1  # log index of the first entry
 
 @dataclass(frozen=True, slots=True)
 class Founded:
-    """The result of `init`."""
+    """The result of `init`: the ids of the new node and cluster, and the text of the recovery sheet."""
 
     node_id: str
     cluster_id: str
@@ -106,33 +112,34 @@ def init(
     name: str | None = None,
     token: Callable[[int], bytes] = random_bytes.token_bytes,
 ) -> Founded:
-    """Make a new cluster with this node as its only member. `capacity` in bytes; by default what the disk has free.
+    """Create a new cluster, and the data directory of its only node. The directory is durable on return.
 
-    `chunks`: where the chunks are kept, if not in `data_dir` (`NodeConfig.chunks`); then `capacity` is required.
-    `settings`: settings of the cluster that differ from the defaults. `name`: of this node, by default that of the
-    host. `token` draws all secrets and ids. Durable on return.
+    `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
+    keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `settings` are the
+    cluster settings that differ from the defaults. `name` is the node's name and defaults to the host name. `token`
+    generates the random bytes for all secrets and ids.
 
-    StoreError: the folder is in use; existing files are never overwritten. InvalidInput: an unknown setting or value.
-    StoreFull: too little disk space.
+    Raises StoreError if the directory is in use (existing files are never overwritten), InvalidInput if a setting is
+    unknown or has an invalid value, and StoreFull if the disk has too little free space.
     """
     data_dir = given_path(data_dir)
     check_zone(zone)
-    own = {"listen": listen} if listen else {}
+    node_settings = {"listen": listen} if listen else {}
     if name:
-        own["name"] = check_name(name)
-    config = NodeConfig.load(data_dir, {**own, "chunks": chunks})
+        node_settings["name"] = check_name(name)
+    config = NodeConfig.load(data_dir, {**node_settings, "chunks": chunks})
     if config.chunks:
-        own["chunks"] = config.chunks
-    decided = _checked_founding(settings or {})
+        node_settings["chunks"] = config.chunks
+    cluster_settings = _checked_settings(settings or {})
     capacity = capacity_to_offer(data_dir, capacity, chunks=config.chunks)
     identity = Identity.from_seed(token(SEED_BYTES))
     secrets = ClusterSecrets.generate(token)
     cluster = ClusterId(token(ClusterId.size))
-    with DataFolder.create(data_dir) as folder, claimed_for(folder, config.chunks, identity.node_id):
-        folder.write_secret("identity", IDENTITY_NAME, identity.to_pem())
-        folder.write_secret("secrets", SECRETS_NAME, secrets.encode())
-        if own:
-            folder.replace_document(CONFIG_NAME, merged_config(data_dir, own).encode())
+    with DataFolder.create(data_dir) as directory, claimed_for(directory, config.chunks, identity.node_id):
+        directory.write_secret("identity", IDENTITY_NAME, identity.to_pem())
+        directory.write_secret("secrets", SECRETS_NAME, secrets.encode())
+        if node_settings:
+            directory.replace_document(CONFIG_NAME, merged_config(data_dir, node_settings).encode())
         founder = MemberRecord(
             node=identity.node_id.digest,
             certificate=identity.certificate,
@@ -144,32 +151,38 @@ def init(
         )
         commands: list[AnyCommand] = [Found(token(16), cluster.digest, founder, copies, chunk_bytes)]
         commands.append(_first_epoch(secrets, token(16)))
-        commands += [SetSetting(token(16), name, value) for name, value in decided.items()]
-        _write_first_entry(folder.path / "log.sqlite", identity.node_id, commands)
+        commands += [SetSetting(token(16), name, value) for name, value in cluster_settings.items()]
+        _write_first_entry(directory.path / "log.sqlite", identity.node_id, commands)
         # Lets the node place chunks before it has applied the log.
-        save_members(folder.path, MembersKnown(FOUND_AT, copies, [_joined(founder)]))
-        folder.commit(Marker(cluster, identity.node_id, founder.role, founder.capacity))
+        save_members(directory.path, MembersKnown(FOUND_AT, copies, [_joined(founder)]))
+        directory.commit(Marker(cluster, identity.node_id, founder.role, founder.capacity))
     sheet = RecoverySheet(cluster, secrets).text()
     return Founded(str(identity.node_id), str(cluster), str(data_dir), sheet, capacity)
 
 
-def identity_in(folder: DataFolder, token: Callable[[int], bytes] = random_bytes.token_bytes) -> Identity:
-    """The key that an interrupted command has left in this new folder, or else a new one, which is saved."""
-    if folder.has_secret("identity", IDENTITY_NAME):
-        return Identity.from_pem(folder.read_secret("identity", IDENTITY_NAME))
+def identity_in(directory: DataFolder, token: Callable[[int], bytes] = random_bytes.token_bytes) -> Identity:
+    """Return the identity (private key) for a new data directory.
+
+    If an interrupted command has already saved one there, it is reused. Otherwise a new one is generated and saved.
+    """
+    if directory.has_secret("identity", IDENTITY_NAME):
+        return Identity.from_pem(directory.read_secret("identity", IDENTITY_NAME))
     identity = Identity.from_seed(token(SEED_BYTES))
-    folder.write_secret("identity", IDENTITY_NAME, identity.to_pem())
+    directory.write_secret("identity", IDENTITY_NAME, identity.to_pem())
     return identity
 
 
 @contextmanager
-def claimed_for(folder: DataFolder, chunks: str, node: NodeId) -> Iterator[None]:
-    """As `claimed_objects`; if the place cannot be claimed, the new folder is taken back as well."""
+def claimed_for(directory: DataFolder, chunks: str, node: NodeId) -> Iterator[None]:
+    """Claim the object storage URL `chunks` for `node`, and release the claim if the `with` block fails.
+
+    If the URL cannot be claimed, the creation of the new data directory is undone. Does nothing if `chunks` is empty.
+    """
     claim = claimed_objects(chunks, str(node))
     try:
         claim.__enter__()
     except BaseException:
-        folder.take_back()
+        directory.take_back()
         raise
     with ExitStack() as stack:
         stack.push(claim)
@@ -177,10 +190,13 @@ def claimed_for(folder: DataFolder, chunks: str, node: NodeId) -> Iterator[None]
 
 
 def recovery_sheet_of(data_dir: Path) -> str:
-    """The recovery sheet of a full node that is stopped. StoreError: it runs, or the folder has no secrets."""
-    with DataFolder.open(data_dir) as folder:
-        secrets = ClusterSecrets.decode(folder.read_secret("secrets", SECRETS_NAME))
-        return RecoverySheet(folder.marker.cluster, secrets).text()
+    """Return the recovery sheet as text, from the data directory of a stopped full node.
+
+    Raises StoreError if the node is running or the directory has no cluster secrets.
+    """
+    with DataFolder.open(data_dir) as directory:
+        secrets = ClusterSecrets.decode(directory.read_secret("secrets", SECRETS_NAME))
+        return RecoverySheet(directory.marker.cluster, secrets).text()
 
 
 def _write_first_entry(path: Path, founder: NodeId, commands: Sequence[AnyCommand]) -> None:
@@ -199,7 +215,7 @@ def _first_epoch(secrets: ClusterSecrets, id_: bytes) -> SecretEpoch:
     return SecretEpoch(id_, number, secrets.hash(number), recovery_authority(secrets, number).certificate)
 
 
-def _checked_founding(settings: Mapping[str, int]) -> Mapping[str, int]:
+def _checked_settings(settings: Mapping[str, int]) -> Mapping[str, int]:
     for name, value in settings.items():
         if why := refusal(name, value):
             raise InvalidInput(why)

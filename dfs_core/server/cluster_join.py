@@ -1,7 +1,9 @@
-"""`join`: makes a node's folder from an invitation. `dfs-core node` starts the node afterwards.
+"""Join a cluster (`dfs-core join`): redeem an invitation and write the new member's data directory.
 
-The new key is saved before the first connection. If `join` is interrupted, the same command can be repeated: the
-inviter gives the same answer to the same key. The inviter is recognised by the key in the invitation.
+The node is not started here: `dfs-core node` does that afterwards.
+
+The new node's key is saved before the first connection. An interrupted `join` can therefore be repeated, because the
+inviting node sends the same response to the same key. The inviting node is authenticated by the key in the invitation.
 """
 
 from __future__ import annotations
@@ -51,20 +53,23 @@ FIND_TIMEOUT_S = 5.0  # to find the inviter on the local network, if the invitat
 
 @dataclass(frozen=True, slots=True)
 class Joined:
-    """The result of `join`."""
+    """The result of `join`: the id, cluster and role of the new member."""
 
     node_id: str
     cluster_id: str
     role: str
     data_dir: str
-    away_s: float = 0.0  # as the cluster has noted it
+    away_s: float = 0.0  # how long the node may be offline, as recorded by the cluster
 
 
 @dataclass(slots=True)
-class _Said:
-    """Whether a request was sent and not refused: it may have been granted even if no answer came."""
+class _JoinAttempt:
+    """Tracks whether the inviting node may have admitted this node.
 
-    anything: bool = False
+    `may_be_admitted` is set once a request was sent and not refused, even if no response arrived.
+    """
+
+    may_be_admitted: bool = False
 
 
 def join(
@@ -78,31 +83,33 @@ def join(
     name: str | None = None,
     away_s: float = 0.0,
 ) -> Joined:
-    """Redeem the invitation `line` for a new node in `data_dir`. `capacity` in bytes; by default what is free.
+    """Join a cluster with the invitation `line`, and create the new member's data directory at `data_dir`.
 
-    `chunks`: where the chunks are kept, if not in `data_dir` (`NodeConfig.chunks`); then `capacity` is required.
-    `name`: of this node or operator, by default that of the host. `away_s`: for how long it may be away without being
-    missed.
+    `capacity` is in bytes and defaults to 90% of the free disk space. `chunks` is a URL in object storage at which to
+    keep the chunks instead of in `data_dir` (see `NodeConfig.chunks`); it requires `capacity`. `name` is the name of
+    the node or operator and defaults to the host name. `away_s` is how long the node may be offline before the cluster
+    treats that as a failure.
 
-    The folder is durable on return. After an interruption, the same call finishes the work. If the inviter was not
-    reached or refused, nothing is left behind.
+    The directory is durable on return. After an interruption, repeating the call finishes the join. If the inviting
+    node was unreachable or refused the request, nothing is left behind.
 
-    InvalidInput: the line is malformed. NotAllowed: the invitation is used, expired or unknown. PeerUnreachable:
-    the inviter does not answer at its addresses nor on the local network. ConfigError, StoreError, StoreFull: this
-    machine cannot run the node as configured (port, folder, disk space); the invitation can still be used.
+    Raises InvalidInput if the invitation is malformed, NotAllowed if it is used, expired or unknown, and
+    PeerUnreachable if the inviting node responds neither at its addresses nor on the local network. Raises ConfigError,
+    StoreError or StoreFull if this machine cannot run the node as configured (port, directory, disk space); the
+    invitation then stays valid.
     """
     data_dir = given_path(data_dir)
     invitation = Invitation.parse(line)
     check_zone(zone)
     if not 0 <= away_s <= AWAY_S_MAX:
-        raise InvalidInput(f"a node may be away for up to {AWAY_S_MAX / 86400:.0f} days")
+        raise InvalidInput(f"a node may be offline (--away) for at most {AWAY_S_MAX / 86400:.0f} days")
     settings = {"listen": listen} if listen else {}
     if name:
         settings["name"] = check_name(name)
     config = NodeConfig.load(data_dir, {**settings, "chunks": chunks})
     if config.chunks:
         settings["chunks"] = config.chunks
-    with DataFolder.create(data_dir) as folder:
+    with DataFolder.create(data_dir) as directory:
         try:
             if invitation.role != "operator":  # an operator stores nothing and does not listen
                 check_listening(config.listen)
@@ -110,21 +117,26 @@ def join(
             elif chunks:
                 raise InvalidInput("an operator stores nothing: leave out --chunks")
         except BaseException:
-            folder.take_back()
+            directory.take_back()
             raise
-        identity = identity_in(folder)
+        identity = identity_in(directory)
         request = _request(invitation, identity, config, zone, capacity or 0, int(away_s * 1000))
-        with claimed_for(folder, "" if invitation.role == "operator" else config.chunks, identity.node_id):
-            said = _Said()
+        with claimed_for(directory, "" if invitation.role == "operator" else config.chunks, identity.node_id):
+            attempt = _JoinAttempt()
             try:
-                reached, admitted = asyncio.run(_redeem(invitation, request, config, said))
+                reached, admitted = asyncio.run(_redeem(invitation, request, config, attempt))
             except BaseException:
-                if not said.anything:  # otherwise this key may already be a member's
-                    folder.take_back()
+                if not attempt.may_be_admitted:  # otherwise the cluster may already know this key as a member
+                    directory.take_back()
                 raise
             bootstrap = tuple(dict.fromkeys((*config.bootstrap, reached, *invitation.addresses)))
             return set_up_member(
-                folder, identity, invitation, admitted, {**settings, "bootstrap": bootstrap}, capacity=request.capacity
+                directory,
+                identity,
+                invitation,
+                admitted,
+                {**settings, "bootstrap": bootstrap},
+                capacity=request.capacity,
             )
 
 
@@ -151,7 +163,7 @@ def _request(
 
 
 def set_up_member(
-    folder: DataFolder,
+    directory: DataFolder,
     identity: Identity,
     invitation: Invitation,
     admitted: Admitted,
@@ -159,27 +171,33 @@ def set_up_member(
     *,
     capacity: int,
 ) -> Joined:
-    """Write the folder of an admitted member; durable on return. RemoteProtocolError: the answer is inconsistent."""
+    """Write the data directory of a member that the cluster has admitted. The directory is durable on return.
+
+    Raises RemoteProtocolError if the response `admitted` does not match the invitation.
+    """
     cluster, members = _checked(admitted, identity.node_id, invitation)
     if admitted.role == "full":
-        folder.write_secret("secrets", SECRETS_NAME, ClusterSecrets.decode(admitted.secrets).encode())
-        LogStore(folder.path / "log.sqlite").close()
+        directory.write_secret("secrets", SECRETS_NAME, ClusterSecrets.decode(admitted.secrets).encode())
+        LogStore(directory.path / "log.sqlite").close()
     if admitted.role == "operator":
         reached = settings.get("bootstrap")
         addresses = reached if isinstance(reached, tuple) else invitation.addresses
         record = OperatorRecord(cluster.digest, members, list(addresses))
-        folder.replace_document(OPERATOR_NAME, encode_operator(record))
+        directory.replace_document(OPERATOR_NAME, encode_operator(record))
     else:
-        save_members(folder.path, members)
-        folder.replace_document(CONFIG_NAME, merged_config(folder.path, settings).encode())
-    holds = HOLDING if admitted.role == "vault" else PLAIN
-    folder.commit(Marker(cluster, identity.node_id, admitted.role, capacity, holds))
+        save_members(directory.path, members)
+        directory.replace_document(CONFIG_NAME, merged_config(directory.path, settings).encode())
+    format_version = HOLDING if admitted.role == "vault" else PLAIN
+    directory.commit(Marker(cluster, identity.node_id, admitted.role, capacity, format_version))
     away_ms = next(each.away_ms for each in admitted.members if each.node == identity.node_id.digest)
-    return Joined(str(identity.node_id), str(cluster), admitted.role, str(folder.path), away_ms / 1000)
+    return Joined(str(identity.node_id), str(cluster), admitted.role, str(directory.path), away_ms / 1000)
 
 
 def _checked(admitted: Admitted, node: NodeId, invitation: Invitation) -> tuple[ClusterId, MembersKnown]:
-    """RemoteProtocolError: the answer does not list this node in the role of the invitation."""
+    """Return the cluster id and the member list from the inviting node's response.
+
+    Raises RemoteProtocolError if the response does not list `node` with the role that the invitation names.
+    """
     members = MembersKnown(
         admitted.revision,
         admitted.copies,
@@ -191,14 +209,19 @@ def _checked(admitted: Admitted, node: NodeId, invitation: Invitation) -> tuple[
     mine = [member_of(record) for record in admitted.members if record.node == node.digest]
     if not mine or mine[0].role != invitation.role or admitted.role != invitation.role:
         raise RemoteProtocolError(
-            "the inviter's answer does not list this node as a member in the role of the invitation; ask for a new "
+            "the inviting node's response does not list this node as a member with the invited role; ask for a new "
             "invitation"
         )
     return ClusterId(admitted.cluster), members
 
 
-async def _redeem(invitation: Invitation, request: Redeem, config: NodeConfig, said: _Said) -> tuple[str, Admitted]:
-    """The answer, and the address that it came from: one of the invitation, or one found on the local network."""
+async def _redeem(
+    invitation: Invitation, request: Redeem, config: NodeConfig, attempt: _JoinAttempt
+) -> tuple[str, Admitted]:
+    """Send the join request to the inviting node. Return the address that worked, and the response.
+
+    The invitation's addresses are tried first, then any that mDNS finds on the local network.
+    """
     failure: DfsError = PeerUnreachable(
         str(invitation.inviter),
         "the invitation contains no address, and its node was not found on this network: ask for an invitation with "
@@ -206,30 +229,34 @@ async def _redeem(invitation: Invitation, request: Redeem, config: NodeConfig, s
     )
     for address in invitation.addresses:
         try:
-            return address, await _redeem_at(address, invitation, request, said)
+            return address, await _redeem_at(address, invitation, request, attempt)
         except PeerUnreachable as error:
             failure = PeerUnreachable(address, error.reason)
     if uses_mdns(config):
         interfaces = interfaces_of(config.listen)
         for address in await find_node(invitation.inviter, interfaces=interfaces, timeout_s=FIND_TIMEOUT_S):
             try:
-                return address, await _redeem_at(address, invitation, request, said)
+                return address, await _redeem_at(address, invitation, request, attempt)
             except PeerUnreachable as error:
                 failure = PeerUnreachable(address, error.reason)
     raise failure
 
 
-async def _redeem_at(address: str, invitation: Invitation, request: Redeem, said: _Said) -> Admitted:
-    """PeerUnreachable: the inviter does not answer there. Another address may be tried: it gives the same answer."""
+async def _redeem_at(address: str, invitation: Invitation, request: Redeem, attempt: _JoinAttempt) -> Admitted:
+    """Send the join request to the inviting node at `address`, and return its response.
+
+    Raises PeerUnreachable if the node does not respond there. It is safe to retry at another address, because a
+    repeated request gets the same response.
+    """
     host, port = split_host_port(address)
     hello = Hello.of(HelloFacts(), purpose="join")
     link = await connect_tls(host, port, context=joiner_context(), expected=invitation.inviter, hello=hello)
-    before, said.anything = said.anything, True
+    before, attempt.may_be_admitted = attempt.may_be_admitted, True
     try:
         answer = await link.call(request, timeout_s=REDEEM_TIMEOUT_S)
     except NotAllowed:
-        # this refusal does not cover earlier requests: the invitation may have expired in between
-        said.anything = before
+        # An earlier request may still have been granted: the invitation may have expired since then.
+        attempt.may_be_admitted = before
         raise
     finally:
         await link.close("joined")

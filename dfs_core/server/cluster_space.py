@@ -1,4 +1,4 @@
-"""The space of all nodes, from their reports."""
+"""Estimate the free space of each node and of the whole cluster from the nodes' status reports."""
 
 from __future__ import annotations
 
@@ -14,50 +14,52 @@ from dfs_core.model.member import Member
 Reports = Mapping[NodeId, NodeReport]
 
 
-def free_spaces(layout: Layout, reports: Reports, now: Layout | None = None) -> dict[NodeId, Space]:
-    """What each node has room for. One that has not reported yet counts as empty: it may have as much as it offers.
+def free_spaces(layout: Layout, reports: Reports, current: Layout | None = None) -> dict[NodeId, Space]:
+    """Return the free space of each node that stores chunks. A node that has not reported yet is assumed to be empty.
 
-    `now`: the layout in force, if `layout` is another one that may give nodes other capacities.
+    If `layout` is a proposed layout, which may change the capacities of nodes, pass the current one as `current`.
     """
-    now = now or layout
+    current = current or layout
     return {
-        each.node: _space(each, now.member(each.node) or each, reports.get(each.node))
+        each.node: _space(each, current.member(each.node) or each, reports.get(each.node))
         for each in layout.members
         if each.stores_chunks
     }
 
 
-def whole_spaces(layout: Layout, reports: Reports, now: Layout) -> dict[NodeId, Space]:
-    """`free_spaces`, if no chunks were stored."""
-    return emptied(free_spaces(layout, reports, now), {node: report.bytes for node, report in reports.items()})
+def whole_spaces(layout: Layout, reports: Reports, current: Layout) -> dict[NodeId, Space]:
+    """Return the space that each node would have if it stored no chunks. The arguments are as for `free_spaces`."""
+    return emptied(free_spaces(layout, reports, current), {node: report.bytes for node, report in reports.items()})
 
 
 def room_in(layout: Layout, reports: Reports) -> Room:
-    """The space of the cluster. Takes up to a second after a change of a large layout: call it in a thread.
+    """Estimate how much more data the cluster can store.
 
-    A node that has not reported since this one started is left out, since it may be full, or offer more than its disk
-    has. Then the others make as many copies as they can.
+    This can take up to a second after a large layout has changed, so call it in a thread.
+
+    A node that has not reported since this node started is left out, because it may be full or may offer more than its
+    disk can hold. The estimate then assumes as many copies as the remaining nodes can make.
     """
     spaces = {node: space for node, space in free_spaces(layout, reports).items() if node in reports}
     storing = {each.node for each in layout.storing() if each.node in spaces}
     if not storing:
         return Room()
-    found = fit(layout, spaces, copies=min(layout.wanted_copies(), len(storing - layout.guests)))
+    estimate = fit(layout, spaces, copies=min(layout.wanted_copies(), len(storing - layout.guests)))
     offered = [space for node, space in whole_spaces(layout, reports, layout).items() if node in storing]
-    is_uneven = found.left_bytes > 0
+    is_uneven = estimate.left_bytes > 0
     return Room(
-        free_bytes=found.stored_bytes + sum(report.left_over for report in reports.values()),
+        free_bytes=estimate.stored_bytes + sum(report.left_over for report in reports.values()),
         offered_bytes=offered_bytes(offered),
-        full=sorted(map(str, found.full)) if is_uneven else [],
-        left_bytes=found.left_bytes,
+        full=sorted(map(str, estimate.full)) if is_uneven else [],
+        left_bytes=estimate.left_bytes,
     )
 
 
-def _space(member: Member, now: Member, report: NodeReport | None) -> Space:
+def _space(member: Member, current: Member, report: NodeReport | None) -> Space:
     if report is None:
         return Space(member.capacity)
-    # A report may be older than a change of the layout. Vaults decide themselves how much they store.
-    told = now.capacity if member.role == "vault" else report.capacity
-    more_bytes = max(0, member.capacity - told)
+    # A report may predate a layout change. A vault limits its own capacity, whatever the layout says.
+    previous_capacity = current.capacity if member.role == "vault" else report.capacity
+    more_bytes = max(0, member.capacity - previous_capacity)
     own_bytes = max(0, min(member.capacity - report.bytes, report.free + more_bytes))
     return Space(own_bytes, report.disk, report.disk_free) if report.disk else Space(own_bytes)

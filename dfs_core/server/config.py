@@ -1,7 +1,8 @@
-"""The settings of one node with defaults and meanings. Cluster settings are in the catalog.
+"""The configuration of one node: its settings, their defaults and their descriptions.
 
-They are read from `<data dir>/node.toml`, the environment (`DFS_` and the name in capitals) and the command line; later
-ones win. Unknown names are errors, so that a misspelt setting is noticed.
+Settings are read from `<data dir>/node.toml`, then from the environment (`DFS_` followed by the name in upper case),
+then from the command line; later sources override earlier ones. An unknown name is an error, so that a misspelt setting
+is noticed. Settings of the whole cluster are not here but in the catalog.
 """
 
 from __future__ import annotations
@@ -30,8 +31,8 @@ Switch = Literal["off", "on"]
 Durability = Literal["durable", "relaxed"]
 
 CONFIG_NAME = "node.toml"
-# The settings of the last start, for the case that the file is lost. Damage may concern neighbours, so the copy is in
-# another folder. Releases up to 0.7.0 have it beside the file.
+# A backup of the settings used at the last start, in case node.toml is lost. Disk damage may affect neighbouring files,
+# so the backup is in another directory. Releases up to 0.7.0 kept it next to node.toml.
 CONFIG_COPY = f"identity/{CONFIG_NAME}"
 OLDER_COPY_NAME = "node.toml.copy"
 
@@ -41,46 +42,48 @@ HOLD_OFF = "off"
 
 
 def setting(default: object, meaning: str) -> Any:
-    """A field of NodeConfig with its meaning, which docs/make_settings.py writes to docs/settings.md."""
+    """Declare a field of NodeConfig. docs/make_settings.py copies `meaning` into the manual."""
     factory = {"default_factory": tuple} if default == () else {"default": default}
     return field(**factory, metadata={"meaning": meaning})
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The settings of one node, checked."""
+    """The validated settings of one node."""
 
     data_dir: Path
-    listen: str = setting(f"0.0.0.0:{PORT_DEFAULT}", "HOST:PORT on which other nodes are accepted; port 0: a free one")
-    advertise: tuple[str, ...] = setting((), "HOST:PORT under which others reach this node; default: detected")
-    bootstrap: tuple[str, ...] = setting((), "addresses of further nodes to dial")
+    listen: str = setting(f"0.0.0.0:{PORT_DEFAULT}", "HOST:PORT to listen on for other nodes; port 0 picks a free port")
+    advertise: tuple[str, ...] = setting((), "HOST:PORT at which other nodes reach this node; detected by default")
+    bootstrap: tuple[str, ...] = setting((), "addresses of additional nodes to connect to")
     mdns: Mdns = setting(
-        "auto", "find nodes on the local network by mDNS: 'on', 'off', or 'auto': unless it listens on loopback only"
+        "auto", "find nodes on the local network by mDNS: 'on', 'off' or 'auto' (on, unless listening on loopback only)"
     )
     durability: Durability = setting(
         "durable",
-        "'durable': sync chunks before answering; 'relaxed': faster, but a power cut may take the last half minute",
+        "'durable' fsyncs chunks before responding; 'relaxed' is faster, but a power cut may lose the last 30 s",
     )
-    metrics: str = setting("", "HOST:PORT of the metrics for Prometheus; a port alone: for this machine only")
+    metrics: str = setting("", "HOST:PORT for Prometheus metrics; a port alone listens on loopback only")
     name: str = setting("", "name of this node; default: the host name. 'dfs-core rename' changes it as well")
     chunks: str = setting(
-        "", "address of the node's chunks in object storage, like 's3://BUCKET/PREFIX'; set by 'init' and 'join' only"
+        "", "URL of the node's chunks in object storage, like 's3://BUCKET/PREFIX'; set by 'init' and 'join' only"
     )
     capacity: str = setting(
         "",
-        "vaults with a hold: the most that is stored here, like '2T', whatever the layout says; default: what the vault"
-        " offered when it joined",
+        "vaults with a deletion hold: the most data that this vault stores, like '2T', whatever the layout says;"
+        " default: the capacity that it offered when it joined",
     )
     hold: str = setting(
         "",
-        "vaults only: for how long chunks stay that the cluster orders to delete, like '30d'; 'off': not at all;"
-        " default: as before, and 30d for a new vault",
+        "vaults only: how long to keep chunks after the cluster has deleted them, like '30d', or 'off';"
+        " default: the previous value, or 30d for a new vault",
     )
-    s3: str = setting("", "HOST:PORT of an S3 endpoint that runs along with the node (gateways.md)")
-    s3_domain: str = setting("", "a host name below which each bucket has its own, like 's3.example.org'")
-    s3_certificate: str = setting("", "its certificate and private key, in one PEM file; needed except on loopback")
-    map_port: Switch = setting("off", "'on': have the home's router forward the port (UPnP), so that others get in")
-    s3_events: str = setting("", "URL of a webhook that the S3 endpoint tells of each change (gateways.md)")
+    s3: str = setting("", "HOST:PORT of an S3 gateway that starts and stops with the node (gateways.md)")
+    s3_domain: str = setting("", "domain under which each bucket has its own host name, like 's3.example.org'")
+    s3_certificate: str = setting(
+        "", "PEM file with the S3 gateway's certificate and private key; required except on loopback"
+    )
+    map_port: Switch = setting("off", "'on' asks the router to forward the port (UPnP), so other nodes can connect")
+    s3_events: str = setting("", "URL of a webhook that the S3 gateway notifies of each change (gateways.md)")
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "data_dir", given_path(self.data_dir))
@@ -92,42 +95,43 @@ class NodeConfig:
         if self.s3:
             check_listen(self.s3)
         if self.s3_events and not self.s3_events.startswith(("http://", "https://")):
-            raise InvalidInput("s3_events is the URL of a webhook, like https://HOST/PATH")
+            raise InvalidInput("s3_events must be the URL of a webhook, like https://HOST/PATH")
         for address in (*self.advertise, *self.bootstrap):
             split_host_port(address)
         if self.chunks:
             ObjectPlace.parse(self.chunks)
         _ = self.hold_s, self.capacity_bytes
         if self.durability not in get_args(Durability):
-            raise InvalidInput(f"durability is 'durable' or 'relaxed', not {self.durability!r}")
+            raise InvalidInput(f"durability must be 'durable' or 'relaxed', not {self.durability!r}")
         if self.map_port not in get_args(Switch):
-            raise InvalidInput(f"map_port is 'on' or 'off', not {self.map_port!r}")
+            raise InvalidInput(f"map_port must be 'on' or 'off', not {self.map_port!r}")
         if self.mdns not in get_args(Mdns):
-            raise InvalidInput(f"mdns is 'auto', 'on' or 'off', not {self.mdns!r}")
+            raise InvalidInput(f"mdns must be 'auto', 'on' or 'off', not {self.mdns!r}")
         try:
             check_zone(self.name)  # names and zones follow the same rules
         except InvalidInput:
             raise InvalidInput(
-                f"a name has at most {ZONE_BYTES_MAX} bytes of printable text, not {self.name!r}"
+                f"a name must be at most {ZONE_BYTES_MAX} bytes of printable text, not {self.name!r}"
             ) from None
 
     @property
     def capacity_bytes(self) -> int | None:
-        """`capacity` in bytes; None: not given. InvalidInput."""
+        """The setting `capacity` in bytes, or None if it is not set. Raises InvalidInput if it is malformed."""
         return parse_size(self.capacity) if self.capacity else None
 
     @property
     def hold_s(self) -> float | None:
-        """`hold` in seconds; None: not given. InvalidInput."""
+        """The setting `hold` in seconds, or None if it is not set. Raises InvalidInput if it is malformed."""
         if not self.hold:
             return None
         return 0.0 if self.hold == HOLD_OFF else parse_duration(self.hold)
 
     @classmethod
     def load(cls, data_dir: Path | str, overrides: Mapping[str, object] | None = None) -> NodeConfig:
-        """Read node.toml (if it exists), the environment, then `overrides` (without None values).
+        """Load the settings from node.toml (if it exists), the environment and `overrides`, in rising priority.
 
-        ConfigError names the source and the setting.
+        None values in `overrides` are ignored. Raises ConfigError, which names the source, if a setting is unknown or
+        invalid.
         """
         known = {item.name for item in fields(cls)} - {"data_dir"}
         values: dict[str, tuple[object, str]] = {}
@@ -143,20 +147,20 @@ class NodeConfig:
             if value not in (None, ()):
                 values[name] = (value, f"--{name.replace('_', '-')}")
         checked: dict[str, object] = {}
-        for name, (value, place) in values.items():
+        for name, (value, source) in values.items():
             if name not in known:
-                raise ConfigError(f"{place}: unknown setting {name!r}; the settings are {', '.join(sorted(known))}")
-            checked[name] = _typed(name, value, place)
+                raise ConfigError(f"{source}: unknown setting {name!r}; the settings are {', '.join(sorted(known))}")
+            checked[name] = _typed(name, value, source)
         try:
             return cls(data_dir=data_dir, **checked)  # type: ignore[arg-type]
         except InvalidInput:
-            for name, (_, place) in values.items():
-                _check_alone(name, checked[name], place)
+            for name, (_, source) in values.items():
+                _check_setting(name, checked[name], source)
             raise
 
 
 def render_config(values: Mapping[str, object]) -> str:
-    """The text of node.toml for these settings (text or lists of text)."""
+    """Return the text of a node.toml with these settings. Each value is a string or a list of strings."""
     lines = ["# Settings of this node (settings.md of the documentation). Command line options override this file."]
     for name, value in values.items():
         items = list(value) if isinstance(value, tuple | list) else value
@@ -165,7 +169,7 @@ def render_config(values: Mapping[str, object]) -> str:
 
 
 def merged_config(data_dir: Path, values: Mapping[str, object]) -> str:
-    """The text of node.toml with `values` and the other settings of the existing file."""
+    """Return the text of a node.toml that has the existing file's settings, updated with `values`."""
     return render_config({**_read(data_dir / CONFIG_NAME), **values})
 
 
@@ -178,65 +182,68 @@ def _toml(value: object) -> str:
 
 
 def lost_config(data_dir: Path) -> bytes | None:
-    """The content of node.toml at the last start, if it is missing, damaged, blank or cut off now. Otherwise None.
+    """Return the backup of node.toml if the file itself is missing, damaged, blank or truncated, and otherwise None.
 
-    ConfigError: this user may not read the file.
+    The backup was made at the last start. Raises ConfigError if this user may not read node.toml.
     """
-    content, before = configs_in(data_dir)
-    cut_off = content != before and before.startswith(content) and not content.endswith(b"\n")
-    return before if before and (cut_off or not content.strip(b"\0 \t\r\n")) else None
+    content, backup = configs_in(data_dir)
+    truncated = content != backup and backup.startswith(content) and not content.endswith(b"\n")
+    return backup if backup and (truncated or not content.strip(b"\0 \t\r\n")) else None
 
 
 def configs_in(data_dir: Path) -> tuple[bytes, bytes]:
-    """The contents of node.toml and its copy. A missing or damaged one counts as empty. ConfigError."""
+    """Return the contents of node.toml and of its backup. A missing or damaged file is returned as empty.
+
+    Raises ConfigError if node.toml cannot be read for another reason, such as missing permissions.
+    """
     path = data_dir / CONFIG_NAME
-    content = before = b""
+    content = backup = b""
     try:
         with suppress(FileNotFoundError, NotADirectoryError):
-            content = _without_hole(content_of(path))
+            content = _strip_trailing_zeros(content_of(path))
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
     for name in (CONFIG_COPY, OLDER_COPY_NAME):
         with suppress(OSError):
-            before = before or _without_hole(content_of(data_dir / name))
-    return content, before
+            backup = backup or _strip_trailing_zeros(content_of(data_dir / name))
+    return content, backup
 
 
-def _without_hole(text: bytes) -> bytes:
-    """Without the zeros behind the text that a wrong size adds."""
+def _strip_trailing_zeros(text: bytes) -> bytes:
+    """Strip the zero bytes that follow the text if the file's size was damaged. Content that is all zeros is kept."""
     return text.rstrip(b"\0") or text
 
 
 def _read(path: Path) -> dict[str, object]:
     try:
-        data = lost_config(path.parent) or _without_hole(read_small(path))
+        data = lost_config(path.parent) or _strip_trailing_zeros(read_small(path))
         return tomllib.loads(data.decode("utf-8-sig"))  # skips the byte order mark of some editors
     except (FileNotFoundError, NotADirectoryError):
         return {}
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror or error}") from error
     except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        why = str(error).replace("Cannot overwrite a value", "a setting stands there twice: delete one of its lines")
+        why = str(error).replace("Cannot overwrite a value", "a setting appears twice: delete one of its lines")
         raise ConfigError(f"{path}: {why}") from error
 
 
-def _typed(name: str, value: object, place: str) -> object:
+def _typed(name: str, value: object, source: str) -> object:
     if name in ("advertise", "bootstrap"):
         items = value.split(",") if isinstance(value, str) else value
         if isinstance(items, list | tuple) and all(isinstance(item, str) for item in items):
             return tuple(item.strip() for item in items if item.strip())
-        raise ConfigError(f"{place}: {name} is a list of HOST:PORT")
+        raise ConfigError(f"{source}: {name} must be a list of HOST:PORT")
     if not isinstance(value, str):
-        raise ConfigError(f"{place}: {name} is text, not {value!r}")
+        raise ConfigError(f"{source}: {name} must be a string, not {value!r}")
     return value
 
 
-def _check_alone(name: str, value: object, place: str) -> None:
-    """ConfigError with its source if this value is the invalid one."""
+def _check_setting(name: str, value: object, source: str) -> None:
+    """Validate a single setting. Raises ConfigError, which names `source`, if its value is invalid."""
     try:
         NodeConfig(Path("/"), **{name: value})  # type: ignore[arg-type]
     except InvalidInput as error:
-        raise ConfigError(f"{place}: {error}") from error
+        raise ConfigError(f"{source}: {error}") from error
 
 
 IDENTITY_NAME = "node.pem"  # in identity/

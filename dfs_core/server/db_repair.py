@@ -1,18 +1,18 @@
-"""Makes the databases of a node again after damage. A repair is a start.
+"""Rebuild a node's damaged databases. A repair is an ordinary restart with the damaged file out of the way.
 
-Whoever meets damage raises FileDamaged. The node then closes, `set_aside` moves the file to quarantine/, and the node
-starts again in the same process. Every start makes what is missing:
+Code that detects damage raises FileDamaged. The node then shuts down, `quarantine_database` moves the file to
+quarantine/, and the node starts again in the same process. Every start recreates the databases that are missing:
 
-    state.sqlite     by `NodeState` from its copy; peers and audits tell the rest
-    objects.sqlite   from a list of the chunks in object storage
-    held.sqlite      empty: what the vault holds counts as stored again
-    catalog.sqlite   from the log, if that has all entries; else from a snapshot of another full node, or without one
-                     from the newest one that was stored as chunks (`CatalogRenewal`)
-    log.sqlite       begins after the catalog's last entry. The node may have acknowledged entries that are lost now;
-                     `model.raft` says what it must not do until it has them again. A node that votes alone takes over
-                     what can still be read in the damaged log
+    state.sqlite     `NodeState` restores it from its backup; peers and audits supply the rest
+    objects.sqlite   rebuilt by listing the chunks in object storage
+    held.sqlite      starts empty, so chunks under the vault's deletion hold count as stored again
+    catalog.sqlite   rebuilt from the log if that has all entries; otherwise from a snapshot of another full node, or,
+                     failing that, from the newest snapshot that was stored as chunks (`CatalogRenewal`)
+    log.sqlite       begins after the catalog's last entry. The node may have acknowledged entries that are now lost;
+                     `model.raft` describes what it must not do until it has them again. A node that is the only voter
+                     salvages the entries that are still readable in the damaged log
 
-So a repair can be interrupted anywhere, and a deleted file is the same case as a damaged one.
+A repair can therefore be interrupted at any point, and a deleted file is handled like a damaged one.
 """
 
 from __future__ import annotations
@@ -52,27 +52,33 @@ from dfs_core.store.deletion_hold_index import HELD_NAME
 _log = logging.getLogger(__name__)
 
 LOG_NAME, CATALOG_NAME, STATE_NAME = "log.sqlite", "catalog.sqlite", "state.sqlite"
-NEXT_NAME = "log.next.sqlite"  # of an unfinished `recovery force-quorum`
-_MADE_AGAIN = (STATE_NAME, LOG_NAME, CATALOG_NAME, OBJECTS_NAME, HELD_NAME)
-LOOK_S, RETRY_S = 0.5, 1.0
-REPAIRS_MAX, WITHIN_S = 5, 3600.0
+NEXT_NAME = "log.next.sqlite"  # left by an unfinished `recovery force-quorum`
+_REBUILDABLE = (STATE_NAME, LOG_NAME, CATALOG_NAME, OBJECTS_NAME, HELD_NAME)
+POLL_INTERVAL_S, RETRY_S = 0.5, 1.0
+REPAIRS_MAX, REPAIRS_WINDOW_S = 5, 3600.0
 
 
 class CatalogWanted(Exception):
-    """The catalog must come from another full node. It must contain entry `index`, which is of `entry_term`."""
+    """Raised when this node cannot rebuild its catalog and must fetch it from another full node.
+
+    The fetched catalog must include the log entry `index`, whose term is `entry_term`.
+    """
 
     def __init__(self, index: int, term: int, entry_term: int = 0) -> None:
-        """`term`: the newest that this node's log knows."""
+        """`term` is the newest Raft term that this node's log has recorded."""
         super().__init__(index)
         self.index, self.term, self.entry_term = index, term, entry_term
 
 
 class StartAgain(Exception):
-    """What was missing is here: the node can start as usual."""
+    """Raised when the missing catalog has been fetched, so that the node restarts normally."""
 
 
 def cause_of(error: BaseException) -> FileDamaged | StartAgain | None:
-    """Why the node must start again, if `error` says so; it may be a group."""
+    """Return the error that requires a restart of the node: `error` itself, or one inside it if it is a group.
+
+    Returns None if there is no such error.
+    """
     if isinstance(error, FileDamaged | StartAgain):
         return error
     if isinstance(error, BaseExceptionGroup):
@@ -81,77 +87,84 @@ def cause_of(error: BaseException) -> FileDamaged | StartAgain | None:
 
 
 class Repairs:
-    """Counts the repairs of a process, so that a failing disk does not keep it busy for ever."""
+    """Prepares database repairs and limits their rate, so that a node with a failing disk does not restart
+    endlessly.
+    """
 
-    def __init__(self, folder: Path, now: Callable[[], float] = time.monotonic) -> None:
-        self._folder, self._now = folder, now
-        self._made_at: list[float] = []
+    def __init__(self, data_dir: Path, now: Callable[[], float] = time.monotonic) -> None:
+        self._data_dir, self._now = data_dir, now
+        self._repaired_at: list[float] = []
 
     def prepare(self, cause: FileDamaged | StartAgain) -> None:
-        """Let the next start make the damaged file again. Blocks; the node must be closed.
+        """Quarantine the damaged database, so that the next start rebuilds it.
 
-        Raises `cause` if this cannot help: it is another file, or there were too many repairs within an hour.
+        The node must be stopped. Does blocking I/O, and nothing at all if `cause` is RestartRequired. Raises `cause` if
+        the damaged file is not one that a start can rebuild, and StoreError if there were too many repairs within an
+        hour.
         """
         if isinstance(cause, StartAgain):
             return
         path = Path(cause.path)
         now = self._now()
-        self._made_at = [at for at in self._made_at if now - at < WITHIN_S]
-        if path.parent != self._folder or path.name not in (*_MADE_AGAIN, INCOMING_NAME):
+        self._repaired_at = [at for at in self._repaired_at if now - at < REPAIRS_WINDOW_S]
+        if path.parent != self._data_dir or path.name not in (*_REBUILDABLE, INCOMING_NAME):
             raise cause
-        if len(self._made_at) >= REPAIRS_MAX:
-            fact = f"{cause}. This is repair {REPAIRS_MAX + 1} within an hour, so the disk is failing. Replace it"
-            raise StoreError(advised(fact, BEGIN_ANEW())) from cause
-        self._made_at.append(now)
-        _log.warning("%s. The node moves it to quarantine/ and starts again with a new one", cause)
+        if len(self._repaired_at) >= REPAIRS_MAX:
+            problem = f"{cause}. This is repair {REPAIRS_MAX + 1} within an hour, so the disk is failing. Replace it"
+            raise StoreError(advised(problem, BEGIN_ANEW())) from cause
+        self._repaired_at.append(now)
+        _log.warning("%s. The node moves the file to quarantine/ and restarts with a new one", cause)
         set_aside(path)
-        if path.name == INCOMING_NAME:  # it was checked before, so the catalog that it was to replace may be damaged
-            set_aside(self._folder / CATALOG_NAME)
+        # This snapshot was verified earlier, so the damage may be in the catalog that it was to replace.
+        if path.name == INCOMING_NAME:
+            set_aside(self._data_dir / CATALOG_NAME)
 
 
 def set_aside(path: Path) -> None:
-    """Move a database and what belongs to it to quarantine/."""
-    aside = path.parent / "quarantine"
-    aside.mkdir(mode=0o700, exist_ok=True)
+    """Move a database and its companion files, such as its WAL, to quarantine/."""
+    quarantine = path.parent / "quarantine"
+    quarantine.mkdir(mode=0o700, exist_ok=True)
     now = time.time_ns()
-    for file in sorted(path.parent.glob(f"{path.name}*")):  # the database first: SQLite deletes a log without one
-        file.replace(aside / f"{file.name}.{now:x}")
+    # The database goes first, because SQLite deletes a WAL that has none.
+    for file in sorted(path.parent.glob(f"{path.name}*")):
+        file.replace(quarantine / f"{file.name}.{now:x}")
     met_damaged.pop(str(path), None)
 
 
-async def watch(folder: Path, clock: Clock) -> None:
-    """Wait until any part of this node has found one of its databases damaged, and raise its FileDamaged."""
-    paths = [str(folder / name) for name in _MADE_AGAIN]
+async def watch(data_dir: Path, clock: Clock) -> None:
+    """Wait until any part of this node finds one of the node's databases damaged, then raise that FileDamaged."""
+    paths = [str(data_dir / name) for name in _REBUILDABLE]
     while True:
         for path in paths:
             if path in met_damaged:
                 raise met_damaged[path]
-        await clock.sleep(LOOK_S)
+        await clock.sleep(POLL_INTERVAL_S)
 
 
 def open_log_and_catalog(
-    folder: Path, full_nodes: Collection[NodeId], starts: StartCounter
+    data_dir: Path, full_nodes: Collection[NodeId], starts: StartCounter
 ) -> tuple[LogStore, Applier]:
-    """Open both, and make what is missing. `full_nodes`: all that may be voters.
+    """Open the log and the catalog, and recreate either one if it is missing.
 
-    CatalogWanted: only another node has the catalog. FileDamaged, StoreError.
+    `full_nodes` are all nodes that may be voters. Raises CatalogMissing if the catalog must be fetched from another
+    node, FileDamaged if a file is damaged, and StoreError if the disk fails or a forced recovery was interrupted.
     """
-    if (folder / NEXT_NAME).exists():  # the catalog may belong to the next log already
+    if (data_dir / NEXT_NAME).exists():  # the catalog may already belong to the new log
         raise StoreError(advised("a forced recovery was interrupted here", FORCE_AGAIN()))
-    applier = Applier(folder / CATALOG_NAME)
+    applier = Applier(data_dir / CATALOG_NAME)
     log: LogStore | None = None
     try:
-        if is_new := not (folder / LOG_NAME).exists():
-            install_incoming(folder, applier)
+        if is_new := not (data_dir / LOG_NAME).exists():
+            install_incoming(data_dir, applier)
             if not applier.applied_index:
                 starts.begin()
                 raise CatalogWanted(1, 0)
-            _begin_log(folder / LOG_NAME, applier, full_nodes)
-        log = LogStore(folder / LOG_NAME)
+            _begin_log(data_dir / LOG_NAME, applier, full_nodes)
+        log = LogStore(data_dir / LOG_NAME)
         if not is_new:
             starts.check(log, full_nodes)
         starts.begin(log)
-        finish_incoming(folder, log, applier)
+        finish_incoming(data_dir, log, applier)
         if applier.applied_index < log.first_index - 1:
             raise CatalogWanted(log.first_index - 1, log.term, log.before_term)
     except BaseException:
@@ -165,25 +178,29 @@ def open_log_and_catalog(
 def _begin_log(path: Path, applier: Applier, full_nodes: Collection[NodeId]) -> None:
     place = applier.place()
     voters = {*place.configuration.voters, *(node.digest for node in full_nodes)}
-    entries = _left_of(path, place) if len(voters) == 1 else []
+    entries = _salvage_entries(path, place) if len(voters) == 1 else []
     for number, entry in enumerate(entries):
         added = set(Configuration.decode(entry.data).voters) - voters if entry.kind == CONFIGURATION else set()
-        if added:  # from here on, others have the entries, too
+        if added:  # other voters joined here, so they have the later entries too
             voters |= added
             entries = entries[:number]
             break
     with closing(LogStore(path)) as log:
-        used = log.lost_term if log.lost_term < place.term + TERM_JUMP_MAX // 2 else 0  # else it was damaged, too
+        # A far higher term is itself damaged.
+        used = log.lost_term if log.lost_term < place.term + TERM_JUMP_MAX // 2 else 0
         log.begin_after_loss(place, max(place.term, used) + TERMS_SKIPPED, voters, entries)
-    _log.warning("the log begins after entry %d", place.index)
+    _log.warning("the Raft log was recreated and begins after entry %d", place.index)
     if len(voters) > 1:
         _log.warning("this node does not vote until it has caught up")
     else:
-        _log.warning("%d later entries could be read in the damaged log, and no others", len(entries))
+        _log.warning("%d later entries were salvaged from the damaged log; any others are lost", len(entries))
 
 
-def _left_of(path: Path, place: SnapshotPlace) -> list[LogEntry]:
-    """The entries after `place` that the damaged logs in quarantine/ still have."""
+def _salvage_entries(path: Path, place: SnapshotPlace) -> list[LogEntry]:
+    """Return the entries after `place` that are still readable in the quarantined logs.
+
+    If there are several such logs, the one with the newest last entry is used.
+    """
     found: list[LogEntry] = []
     for log in (path.parent / "quarantine").glob(f"{path.name}.*"):
         try:
@@ -196,34 +213,41 @@ def _left_of(path: Path, place: SnapshotPlace) -> list[LogEntry]:
 
 
 class CatalogRenewal:
-    """Fetches the catalog of a full node that has none. Meanwhile the node has no log and answers as a vault does."""
+    """Fetches a catalog for a full node that has lost its own.
+
+    Until that succeeds, the node has no log and handles only the requests that a vault handles.
+    """
 
     def __init__(
         self,
         context: NodeContext,
-        folder: Path,
+        data_dir: Path,
         wanted: CatalogWanted,
         rescue: Callable[[Path], Awaitable[SnapshotFacts]],
     ) -> None:
-        """`rescue(path)` writes the newest snapshot among the chunks to a new file. DfsError."""
-        self._context, self._folder, self._wanted, self._rescue = context, folder, wanted, rescue
-        self._transfer = SnapshotTransfer(folder, context.peers)
+        """`rescue(path)` rebuilds the newest catalog snapshot from the cluster's chunks and writes it to `path`.
+
+        It raises a DfsError if it fails.
+        """
+        self._context, self._data_dir, self._wanted, self._rescue = context, data_dir, wanted, rescue
+        self._transfer = SnapshotTransfer(data_dir, context.peers)
         self._failure = "no other full node can be reached"
         self.awaited = wanted.index
-        self.term, self.last_index = wanted.term, 0  # as of a log
+        self.term, self.last_index = wanted.term, 0  # this object stands in for the log in HELLO
 
     def is_whole(self) -> bool:
-        """As `LogStore.is_whole`."""
+        """Return False: the node has no complete log. This object stands in for the log (`LogStore.is_whole`)."""
         return False
 
     def alarms(self) -> list[str]:
-        """What this node waits for."""
+        """Return the alarm that this node is waiting for a catalog, with the reason for the last failure."""
         return [
-            f"this node gets its catalog from another full node and answers no questions about files: {self._failure}"
+            "this node is fetching its catalog from another full node and cannot serve requests about files: "
+            f"{self._failure}"
         ]
 
     async def run(self) -> None:
-        """Raises StartAgain once the catalog is here."""
+        """Try to fetch the catalog until that succeeds, then raise RestartRequired."""
         index, term = self._wanted.index, self._wanted.entry_term
         while True:
             members = self._context.members.layout.members
@@ -231,7 +255,7 @@ class CatalogRenewal:
             alive = self._context.peers.alive()
             for node in sorted(alive.intersection(others)):
                 await self._try(node.short, self._transfer.fetch(SnapshotWanted(node.digest, index, term)))
-            if alive.issuperset(others):  # all lack what this node has cut off its log
+            if alive.issuperset(others):  # every other full node lacks the entries that this node has compacted
                 await self._try("the stored chunks", self._from_chunks())
             await self._context.clock.sleep(RETRY_S)
 
@@ -240,16 +264,16 @@ class CatalogRenewal:
             await fetching
         except DfsError as error:
             self._failure = f"{source}: {error}"
-            _log.warning("the catalog did not come from %s: %s", source, error)
+            _log.warning("could not fetch the catalog from %s: %s", source, error)
         else:
-            raise StartAgain(f"the catalog has come from {source}")
+            raise StartAgain(f"the catalog was fetched from {source}")
 
     async def _from_chunks(self) -> None:
-        path = self._folder / "tmp/rescued.sqlite"
-        facts = await self._rescue(path)
-        if facts.index < self._wanted.index:
+        path = self._data_dir / "tmp/rescued.sqlite"
+        snapshot = await self._rescue(path)
+        if snapshot.index < self._wanted.index:
             raise StoreError(
-                f"the newest snapshot ends at log entry {facts.index}, and the log begins after {self._wanted.index}:"
-                " 'dfs-core recovery restore' brings back what the snapshot has"
+                f"the newest snapshot ends at log entry {snapshot.index}, but the log begins after "
+                f"{self._wanted.index}: 'dfs-core recovery restore' restores the state of that snapshot"
             )
-        await asyncio.to_thread(path.replace, self._folder / INCOMING_NAME)
+        await asyncio.to_thread(path.replace, self._data_dir / INCOMING_NAME)

@@ -1,9 +1,9 @@
-"""Takes over the databases of a node that was run by an older release.
+"""Recompute the page checksums of databases that an older release has written to.
 
-Releases without checksums can use a file that has them: after an upgrade that was taken back, or with a snapshot of a
-newer node. They leave old checksums in the pages that they change, which would look like damage. So the files are
-checked in other ways, and all their checksums are written anew; without room for that, this start does not compare
-them. Files without checksums get them when they are opened.
+A release without page checksums can use a file that has them, either after a downgrade or through a snapshot from a
+newer node. It leaves outdated checksums in the pages that it changes, and these would look like damage. Such files are
+therefore validated by other means, and all their checksums are rewritten. If there is not enough disk space for that,
+checksums are not verified until the next start. Files that have no checksums get them when they are opened.
 """
 
 from __future__ import annotations
@@ -21,33 +21,35 @@ from dfs_core.server.config import OBJECTS_NAME
 from dfs_core.store.node_state import was_used_by_older_release
 
 
-def adopt_databases(folder: Path) -> None:
-    """Prepare the databases of a folder that no process uses, since an older release may have changed them.
+def adopt_databases(data_dir: Path) -> None:
+    """Rewrite the checksums of the databases in `data_dir` if an older release has used them since the last start.
 
-    FileDamaged, StoreError. An interruption is no harm: the next start does everything again, until it has a number.
+    No process may be using the directory. An interruption is harmless, because every start repeats the work until one
+    gets as far as recording its incarnation number. Raises FileDamaged if a database is damaged, and StoreError if the
+    disk fails.
     """
-    log, catalog, state = folder / "log.sqlite", folder / "catalog.sqlite", folder / "state.sqlite"
-    files = (log, catalog, folder / OBJECTS_NAME, state)
+    log, catalog, state = data_dir / "log.sqlite", data_dir / "catalog.sqlite", data_dir / "state.sqlite"
+    files = (log, catalog, data_dir / OBJECTS_NAME, state)
     page_checksums.unchecked.difference_update(path.absolute() for path in files)
     if not state.exists() or not state.stat().st_size or not was_used_by_older_release(state):
         return
-    for end in (log.with_suffix(".end"), folder / END_NAME):  # an older release does not write them
+    for end in (log.with_suffix(".end"), data_dir / END_NAME):  # older releases do not update these end markers
         end.unlink(missing_ok=True)
     for path in files:
         if not path.exists():
             continue
         with translated(path), our_errors(path):
-            has_sums = not page_checksums.MISSING and page_checksums.has_sums(path)
-            renewed = has_sums and renew_sums(path)
-            if has_sums and not renewed:
+            has_checksums = not page_checksums.MISSING and page_checksums.has_sums(path)
+            rewritten = has_checksums and renew_sums(path)
+            if has_checksums and not rewritten:
                 page_checksums.unchecked.add(path.absolute())
             _drop_seals(path)
-        if renewed and path == catalog:
+        if rewritten and path == catalog:
             _check_catalog(path)
 
 
 def _drop_seals(path: Path) -> None:
-    """Forget the hashes of the content, which an older release has changed without them."""
+    """Drop the table `seal`, whose content hashes are outdated because an older release does not maintain them."""
     with closing(page_checksums.connect(path, mode="ro")) as connection:
         if not connection.execute("SELECT 1 FROM sqlite_schema WHERE name = 'seal'").fetchall():
             return

@@ -1,6 +1,6 @@
-"""What a node gets from outside: clock, random numbers, network and disk.
+"""A node's external dependencies: clock, random numbers, network and disk.
 
-The defaults are those of a real machine. Simulations replace them and run the same node code.
+The defaults use the real machine. Simulations replace them and run the same node code.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ from dfs_core.transport.listener import Network
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """Passed to `Node`; one for each node."""
+    """The clock, randomness, network, disk and tuning values that a `Node` uses. Each node has its own instance."""
 
     clock: Clock = field(default_factory=SystemClock)
     random: Random = field(default_factory=SystemRandom)  # for delays and elections
-    token: Callable[[int], bytes] = secrets.token_bytes  # ids that must not be guessable
+    token: Callable[[int], bytes] = secrets.token_bytes  # for ids that must not be guessable
     raft: RaftSettings = field(default_factory=RaftSettings)
-    log_kept_bytes: int = LOG_KEPT_BYTES  # of applied entries that stay in the log
-    spared_s: float = 3 * 86_400.0  # for which copies stay that were made while a node was out
-    windows: Windows = field(default_factory=Windows)  # for chunks in memory
-    network: Callable[[Identity], Network] | None = None  # None: TCP with TLS
+    log_kept_bytes: int = LOG_KEPT_BYTES  # how many bytes of applied entries stay in the log
+    spared_s: float = 3 * 86_400.0  # how long to keep the extra copies that were made while a node was out
+    windows: Windows = field(default_factory=Windows)  # limits on the bytes of chunks in memory
+    network: Callable[[Identity], Network] | None = None  # None means TCP with TLS
     open_store: Callable[..., Awaitable[ChunkStore]] = open_store
-    # disk space in the node's folder that is kept for the log
+    # disk space in the data directory that is reserved for the log
     reserve: Callable[[Path], DiskReserve | None] = DiskReserve
-    local_clients: bool = True  # listen on the control socket in the folder
-    local_requests: Callable[[Handler], Handler] = lambda handler: handler  # around what answers them
+    local_clients: bool = True  # whether to listen on the control socket in the data directory
+    local_requests: Callable[[Handler], Handler] = lambda handler: handler  # wraps the control socket's handler
     host_name: Callable[[], str] = socket.gethostname

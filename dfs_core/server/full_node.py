@@ -130,7 +130,7 @@ class FullParts:
 
 
 class _Settings:
-    """The cluster settings that the parts of a full node read often. They are the defaults until the first `update`."""
+    """The cluster settings that a full node reads often, cached. They have their defaults until the first `update`."""
 
     def __init__(self, agreed: AgreedSettings) -> None:
         self._agreed = agreed
@@ -156,7 +156,7 @@ def build_full_parts(
     `send_report(node)` sends that node a fresh report of this one. Raises StoreError if the secrets in the data
     directory belong to another cluster.
     """
-    context, keyring, facts, chunks = replica.context, replica.keyring, local.facts, chunk_service.chunks
+    context, keyring, info, chunks = replica.context, replica.keyring, local.facts, chunk_service.chunks
     settings, levels, health = _Settings(chunk_service.agreed), Levels(context), chunk_service.board.seen
     is_real = environment.network is None  # a simulated node has no TLS, sends no alerts and restores nothing
 
@@ -179,11 +179,11 @@ def build_full_parts(
         fetch_many=chunks.fetch_many,
     )
     lookup = Lookup(context.consensus, reader)
-    reservations = SpaceReservations(context, facts.all_reports, writer.is_stored, aborted_uploads.make_room)
-    key_facts = KeyFacts(
+    reservations = SpaceReservations(context, info.all_reports, writer.is_stored, aborted_uploads.make_room)
+    describer = KeyFacts(
         catalog=context.catalog, chunks=chunks, members=context.members, full_nodes_up=partial(_full_nodes_up, context)
     )
-    apply_listener = ApplyListener(context, key_facts, settings.update)
+    apply_listener = ApplyListener(context, describer, settings.update)
     recovery = RecoveryParts(
         context,
         folder=local.data_dir.path,
@@ -191,7 +191,7 @@ def build_full_parts(
         keyring=keyring,
         book=pointers,
         writer=writer,
-        facts=facts,
+        facts=info,
         introduces=is_real,
     )
     replica.observe(apply_listener)
@@ -207,7 +207,7 @@ def build_full_parts(
             state=local.state,
             told=lambda: health().report.vaults,
         )
-        alerts = Alerts(context, facts=facts, state=local.state, health=health, out_s=lambda: settings.out_s)
+        alerts = Alerts(context, facts=info, state=local.state, health=health, out_s=lambda: settings.out_s)
     returns, level_worker = Returns(context, local.state, kept_s=environment.spared_s), LevelUpkeep(context, levels)
     audit = AuditService(
         context,
@@ -231,11 +231,11 @@ def build_full_parts(
         identity=local.identity,
         secrets=lambda: keyring.secrets,
         issued=local.invitations,
-        addresses=partial(addresses_now, facts),
+        addresses=partial(addresses_now, info),
         reload=apply_listener.reload,
         levels=levels,
     )
-    removal = Removal(context, facts.names, audit.only_on)
+    removal = Removal(context, info.names, audit.only_on)
     copier = FileCopier(reader=reader, writer=writer)
     object_lock = ObjectLockApi(context, reader=reader, writer=writer, levels=levels)
     handlers = [
@@ -244,9 +244,9 @@ def build_full_parts(
             writer=writer,
             reader=reader,
             lookup=lookup,
-            facts=key_facts,
+            facts=describer,
             transfers=transfers,
-            moved=facts.moved,
+            moved=info.moved,
             levels=levels,
             promises=reservations,
             locking=object_lock,
@@ -256,7 +256,7 @@ def build_full_parts(
             lookup=lookup,
             copier=copier,
             remover=KeyRemover(context, writer),
-            facts=key_facts,
+            facts=describer,
             lock_new=object_lock.lock_new,
         ),
         ObjectsApi(
@@ -272,13 +272,13 @@ def build_full_parts(
         VersionRepairApi(
             context,
             lookup=lookup,
-            facts=key_facts,
+            facts=describer,
             verifier=chunk_service.verifier,
             mender=FileRepairer(context, reader, writer),
         ),
         SettingsApi(context, writer, apply_listener.reload),
         ClusterApi(context, admission=admission, removal=removal, levels=levels),
-        LayoutApi(context, facts, audit.audit.held_by, levels),
+        LayoutApi(context, info, audit.audit.held_by, levels),
         ReclaimApi(
             context,
             reader=reader,

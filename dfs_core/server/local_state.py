@@ -119,18 +119,18 @@ def _read_identity(data_dir: DataFolder) -> Identity:
     """Read the node's private key, and check that it belongs to this directory. Does blocking I/O."""
     if data_dir.marker.role == "operator":
         raise ConfigError(
-            f"{data_dir.path} is an operator's folder: no node runs in it. Commands use it with --operator-dir"
+            f"{data_dir.path} is an operator directory and cannot run a node. Pass it to commands with --operator-dir"
         )
     pem = data_dir.read_secret("identity", IDENTITY_NAME)
     try:
         identity = Identity.from_pem(pem)
     except InvalidInput as error:
-        fact = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Only a backup of this file helps, if there is one"
-        raise StoreError(advised(fact, BEGIN_ANEW())) from None
+        problem = f"{data_dir.path}/identity/{IDENTITY_NAME}: {error}. Restore this file from a backup, if you have one"
+        raise StoreError(advised(problem, BEGIN_ANEW())) from None
     if identity.node_id != data_dir.marker.node:
         raise StoreError(
-            f"{data_dir.path}: the key in identity/{IDENTITY_NAME} is not that of the node in the marker;"
-            " put the right key back"
+            f"{data_dir.path}: the key in identity/{IDENTITY_NAME} belongs to a different node than this data"
+            " directory; restore the right key"
         )
     return identity
 
@@ -146,7 +146,10 @@ async def _open_backend(data_dir: DataFolder, config: NodeConfig, environment: E
 
 
 async def _open_chunks(data_dir: DataFolder, config: NodeConfig, environment: Environment) -> ChunkStore:
-    """Raises ConfigError if the chunks are in object storage and the settings do not say where."""
+    """Open the chunk store, on the local disk or in object storage.
+
+    Raises ConfigError if the chunks are in object storage and the setting `chunks` is missing.
+    """
     marker, index = data_dir.marker, data_dir.path / OBJECTS_NAME
     if config.chunks:
         return await open_objects(
@@ -169,7 +172,7 @@ def _back_up_config(data_dir: DataFolder) -> None:
     path, copy = data_dir.path / CONFIG_NAME, data_dir.path / CONFIG_COPY
     lost, (content, copied) = lost_config(data_dir.path), configs_in(data_dir.path)
     if lost is not None:
-        _log.warning("%s was missing or damaged, and has the settings of the last start again", path)
+        _log.warning("%s was missing or damaged; restoring the settings of the last start", path)
     settings = lost or content
     try:
         if settings and (content != settings or path.stat().st_size != len(settings)):
@@ -178,4 +181,4 @@ def _back_up_config(data_dir: DataFolder) -> None:
             data_dir.keep_copy(CONFIG_NAME, settings)
         (data_dir.path / OLDER_COPY_NAME).unlink(missing_ok=True)
     except (OSError, StoreError) as error:  # a full disk: the next start tries again
-        _log.warning("the settings were not copied: %s", error)
+        _log.warning("could not update node.toml or its backup: %s", error)

@@ -30,13 +30,13 @@ from dfs_core.transport.exchange import Exchange
 
 
 class CatalogObserver(Protocol):
-    """A part that keeps something of the catalog in memory. Both methods are called in the event loop."""
+    """A part of the node that caches catalog data and is notified of changes. Both methods run in the event loop."""
 
     def applied(self, results: Sequence[Applied]) -> None:
-        """Note that these log entries were applied."""
+        """Update the cached data after these log entries were applied."""
 
     def reload_soon(self) -> None:
-        """Note that a snapshot has replaced the whole catalog."""
+        """Schedule a reload of the cached data, because a snapshot has replaced the whole catalog."""
 
 
 class LogReplica:
@@ -52,11 +52,11 @@ class LogReplica:
         disk_full: Callable[[], object],
         environment: Environment,
     ) -> None:
-        """Open the log and the catalog. Does blocking I/O. `disk_full` is called in a thread when a write finds no
-        space.
+        """Open the log and the catalog. Does blocking I/O.
 
-        Raises FileDamaged if one of the files must be rebuilt, CatalogWanted if the catalog must be fetched from
-        another node, and StoreError if the disk fails.
+        `disk_full` is called in a thread when a write fails for lack of space. Raises FileDamaged if one of the files
+        must be rebuilt, CatalogMissing if the catalog must be fetched from another node, and StoreError if the disk
+        fails.
         """
         self.keyring, self.catalog_path = keyring, data_dir / "catalog.sqlite"
         self._observers: list[CatalogObserver] = []

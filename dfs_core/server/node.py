@@ -76,22 +76,22 @@ class Node:
 
     async def _go_online(self, parts: NodeParts, host: str, port: int) -> None:
         """Connect to the members, and listen for peers and for local clients."""
-        mesh, facts = parts.context.peers, parts.local.facts
+        mesh, info = parts.context.peers, parts.local.facts
         parts.context.members.listen(parts.peer_events.members_changed)
         mesh.add_bootstrap(self._config.bootstrap)
         bound = await mesh.listen(host, port)
-        facts.listen = f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}"
+        info.listen = f"[{host}]:{bound}" if ":" in host else f"{host}:{bound}"
         if self._config.map_port == "on":
             self._mapping = PortMapping(bound, find_router, self._clock)
         await parts.announcer.announce()
         if self._environment.local_clients:
             path = await asyncio.to_thread(control_socket_path, parts.local.data_dir.path)
-            facts.control = str(path)
+            info.control = str(path)
             handler = self._environment.local_requests(parts.dispatcher.handle)
             control = ControlListener(handler, lent=parts.transfers.lent)
             await control.listen(path)
             self._stack.push_async_callback(control.close)
-        facts.state, facts.ready_at = "ready", self._clock.now()
+        info.state, info.ready_at = "ready", self._clock.now()
 
     def _forwarded(self) -> tuple[str, ...]:
         """Return the addresses at which a router forwards connections to this node."""
@@ -148,13 +148,13 @@ class Node:
             self.witness.log.close()
 
     async def __aenter__(self) -> Self:
-        """Start, and work in the background until the block ends."""
+        """Start the node, and run it in a background task until the `async with` block ends."""
         await self.start()
         self._work = asyncio.create_task(self.run(), name="node")
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        """Stop. Raises the error if the node failed meanwhile."""
+        """Stop the node. If it failed while it ran in the background, raise that error."""
         self._work.cancel()
         try:
             await self._work
@@ -164,15 +164,19 @@ class Node:
             await self.stop()
 
     async def store(self, key: str, data: bytes) -> FileStored:
-        """Store `data` under `key`. Committed and applied on return. Errors as `FileWriter.store`."""
+        """Store `data` under `key`. On return the new version is committed and visible on this node.
+
+        Raises the same errors as `FileWriter.store`.
+        """
         writer, token, wall_ns = self.full.writer, self._environment.token, int(self._clock.wall() * 1e9)
         request = StoreRequest(check_key(key), VersionId(token(VersionId.size)), len(data), wall_ns, MODE_DEFAULT)
         return await writer.store(request, BytesSource(data), lambda *_: None)
 
     async def retrieve(self, key: str, *, version: int = 0) -> bytes:
-        """The content of `key`, by default of its current version, checked against its hash.
+        """Return the content of `key`, verified against its hash. `version` 0 means the current version.
 
-        KeyNotFound, VersionNotFound, PeerError, ChunkCorrupt. IntegrityError: its hash is not the stored one.
+        Raises KeyNotFound or VersionNotFound if there is no such file, PeerError or ChunkCorrupt if a chunk cannot be
+        read, and IntegrityError if the content does not match the stored hash.
         """
         full = self.full
         opened = await full.lookup.find(key, version=version)
@@ -182,14 +186,14 @@ class Node:
         return content
 
     async def invite(self, role: str, expires_s: float) -> str:
-        """An invitation for a node or an operator, as `dfs-core invite` prints it."""
+        """Create an invitation for a node or an operator, and return it as `dfs-core invite` prints it."""
         admission = self.full.admission
         admission.tick()
         return await asyncio.to_thread(admission.invite, role, expires_s)
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
-        """The voters, as far as this node has read the log."""
+        """The ids of the Raft voters, according to this node's copy of the log."""
         return tuple(NodeId(voter) for voter in self.full.consensus.configuration.voters)
 
     async def status(self) -> NodeStatus:
@@ -207,13 +211,13 @@ class Node:
     @property
     def ready_line(self) -> dict[str, object]:
         """The JSON object that `dfs-core node` prints when the node is ready."""
-        facts = self._parts.local.facts
+        info = self._parts.local.facts
         return {
             "event": "ready",
-            "node_id": str(facts.node),
-            "listen": facts.listen,
-            "control": facts.control,
-            "pid": facts.pid,
+            "node_id": str(info.node),
+            "listen": info.listen,
+            "control": info.control,
+            "pid": info.pid,
         }
 
     @property
@@ -223,7 +227,7 @@ class Node:
 
     @property
     def has_catalog(self) -> bool:
-        """Whether this node can answer requests about files. A vault cannot, nor a full node that lost its catalog."""
+        """Whether this node can answer requests about files. False on a vault, or if the catalog was lost."""
         return self._started is not None and self._started.full is not None
 
     @property
@@ -233,7 +237,7 @@ class Node:
         if parts.renewal is not None:
             raise NotAllowed("; ".join(parts.renewal.alarms()))
         if parts.full is None:
-            raise NotAllowed("a vault holds encrypted chunks only; ask a full node for files")
+            raise NotAllowed("a vault holds only encrypted chunks; connect to a full node to access files")
         return parts.full
 
     @property

@@ -80,10 +80,10 @@ async def build_node_parts(
 
     `forwarded()` returns the addresses at which a router forwards connections to this node.
     """
-    facts, members, data_dir, clock = local.facts, local.members, local.data_dir.path, environment.clock
-    events = EventBus(clock, facts.names.in_text)
+    info, members, data_dir, clock = local.facts, local.members, local.data_dir.path, environment.clock
+    events = EventBus(clock, info.names.in_text)
     transfers = Transfers(clock, events)
-    rollback_check = await asyncio.to_thread(RollbackCheck, local.state, facts, local.nonce, members)
+    rollback_check = await asyncio.to_thread(RollbackCheck, local.state, info, local.nonce, members)
     stack.push_async_callback(rollback_check.close)
 
     later: Forward[NodeParts] = Forward("the node")
@@ -91,16 +91,16 @@ async def build_node_parts(
     stack.push_async_callback(mesh.close)
     address_book = AddressBook(await asyncio.to_thread(local.state.address_records), mesh.set_addresses)
     context = NodeContext(
-        node=facts.node,
-        cluster=facts.cluster,
+        node=info.node,
+        cluster=info.cluster,
         clock=clock,
         token=environment.token,
         events=events,
         members=members,
         peers=mesh,
-        reports=facts.reports,
+        reports=info.reports,
     )
-    pointers = PointerBook(local.state, facts.cluster, members, authority_changed=mesh.set_authority, kept=facts.keeps)
+    pointers = PointerBook(local.state, info.cluster, members, authority_changed=mesh.set_authority, kept=info.keeps)
 
     reserve = environment.reserve(data_dir)
     opened = _open_replica(context, local, environment, reserve.give_up if reserve else lambda: None)
@@ -109,7 +109,7 @@ async def build_node_parts(
         stack.push_async_callback(replica.close)
     chunk_service = ChunkService(
         context,
-        facts=facts,
+        facts=info,
         state=local.state,
         store=local.chunk_store,
         inventory=local.inventory,
@@ -120,7 +120,7 @@ async def build_node_parts(
     stack.push_async_callback(chunk_service.close)
     hold = None
     if isinstance(local.backend, HoldingStore):
-        hold = VaultHold(context, local.backend, facts)
+        hold = VaultHold(context, local.backend, info)
         await hold.note_known_roots({pointer.root: pointer.root_bytes for pointer in pointers.pointers})
 
     full, renewal, witness_role = None, None, None
@@ -148,7 +148,7 @@ async def build_node_parts(
     links = LinksApi(context)
     status = StatusSource(
         context,
-        facts=facts,
+        facts=info,
         store=local.chunk_store,
         transfers=transfers,
         agreed=chunk_service.agreed,
@@ -165,7 +165,7 @@ async def build_node_parts(
     heartbeat = Heartbeat(
         context,
         book=address_book,
-        names=facts.names,
+        names=info.names,
         report=status.report,
         follows_log=lambda: replica is not None and replica.consensus.leader is not None,
     )
@@ -173,7 +173,7 @@ async def build_node_parts(
         context=context,
         local=local,
         address_book=address_book,
-        records=PeerRecords(facts.node, local.state, address_book, facts.names),
+        records=PeerRecords(info.node, local.state, address_book, info.names),
         pointers=pointers,
         chunk_service=chunk_service,
         heartbeat=heartbeat,
@@ -189,7 +189,7 @@ async def build_node_parts(
         consensus=full.consensus if full else None,
         admission=full.admission if full else None,
         damaged_here=chunk_service.damaged_here,
-        count=facts.moved,
+        count=info.moved,
         windows=environment.windows,
         spread_name=peer_events.broadcast_name,
         pass_on=chunk_service.pass_on,
@@ -199,7 +199,7 @@ async def build_node_parts(
     operators = await asyncio.to_thread(
         Operators,
         members=members,
-        facts=facts,
+        facts=info,
         state=local.state,
         clock=clock,
         changes_rules=full.bucket_rules.changed_by if full else None,
@@ -208,7 +208,7 @@ async def build_node_parts(
         applied=lambda: members.revision,
         clock=clock,
         instead=partial(_redirection, local, renewal),
-        named=facts.names.in_text,
+        named=info.names.in_text,
         check=operators.check,
     )
     for handler in (
@@ -219,20 +219,20 @@ async def build_node_parts(
             status=status.status,
             events=events,
             transfers=transfers,
-            facts=facts,
+            facts=info,
             operators=operators.listing,
             missed=full.apply_listener.missed if full else None,
         ),
         NamesApi(
             context,
             identity=local.identity,
-            names=facts.names,
+            names=info.names,
             state=local.state,
-            config=facts.config,
-            boot=facts.boot,
+            config=info.config,
+            boot=info.boot,
             spread=peer_events.broadcast_name,
         ),
-        ExaminingApi(context, facts.names, full.returns.is_habit if full else lambda node: False, forwarded),
+        ExaminingApi(context, info.names, full.returns.is_habit if full else lambda node: False, forwarded),
         HoldApi(local.backend, data_dir, events),
         *chunk_service.handlers,
         *(full.handlers if full else ()),
@@ -243,7 +243,7 @@ async def build_node_parts(
         local=local,
         context=context,
         transfers=transfers,
-        announcer=AddressAnnouncer(context, local.identity, facts, address_book, forwarded),
+        announcer=AddressAnnouncer(context, local.identity, info, address_book, forwarded),
         pointers=pointers,
         rollback_check=rollback_check,
         chunk_service=chunk_service,
@@ -283,7 +283,10 @@ def _build_mesh(
 def _open_replica(
     context: NodeContext, local: LocalState, environment: Environment, disk_full: Callable[[], object]
 ) -> LogReplica | CatalogWanted | None:
-    """Open the log and the catalog. Returns None on a vault, and CatalogWanted if the catalog must be fetched first."""
+    """Open the log and the catalog.
+
+    Returns None on a vault, and the CatalogMissing error if the catalog must be fetched first.
+    """
     if local.keyring is None:
         return None
     try:

@@ -1,4 +1,7 @@
-"""Handlers for requests of peers. Which role may send a request is checked at the link (`transport/roles.py`)."""
+"""Handlers for the requests that other nodes send to this node.
+
+Whether the sender's role may send a request is checked earlier, by the link (`transport/roles.py`).
+"""
 
 from __future__ import annotations
 
@@ -60,7 +63,10 @@ Handler = Callable[[Exchange], Awaitable[None]]
 
 
 class PeerApi:
-    """Chunks, the log and the member list. `consensus` and `admission` are None on a vault."""
+    """Handles peers' requests to store and fetch chunks, use the log, list the members and join the cluster.
+
+    `consensus` and `admission` are None on a vault.
+    """
 
     def __init__(
         self,
@@ -76,13 +82,14 @@ class PeerApi:
         spread_name: Callable[[bytes], None],
         pass_on: Callable[[Sequence[Address], NodeId | None, int], None],
     ) -> None:
-        """`count(stored, served)` counts bytes. `spread_name` gets the name record of a new member.
+        """`count_bytes(stored, served)` updates the node's byte counters.
 
-        `pass_on(addresses, sender, copies)`: send these chunks to their other holders soon.
+        `broadcast_name(record)` sends a new member's name record to all peers. `pass_on(addresses, sender, copies)`
+        schedules forwarding these chunks to their other holders.
         """
-        self._spread_name, self._pass_on = spread_name, pass_on
+        self._broadcast_name, self._pass_on = spread_name, pass_on
         self._store, self._members, self._consensus, self._admission = store, members, consensus, admission
-        self._damaged_here, self._count, self._fence = damaged_here, count, fence
+        self._report_damage, self._count_bytes, self._fence = damaged_here, count, fence
         self.window, self._buffers = PeerShares(windows.peers, windows.peer), Buffers()
         self._unsynced = Unsynced(store)
 
@@ -90,8 +97,8 @@ class PeerApi:
     async def _store_chunk(self, exchange: Exchange, request: StoreChunk) -> None:
         address = Address(request.address)
         if not 0 < request.size <= SEALED_BYTES_MAX:
-            raise RemoteProtocolError(f"an encrypted chunk has 1 to {SEALED_BYTES_MAX} bytes, not {request.size}")
-        # before storing: a deletion that is carried out later would delete this copy
+            raise RemoteProtocolError(f"an encrypted chunk must have 1 to {SEALED_BYTES_MAX} bytes, not {request.size}")
+        # Finish earlier deletions first: one that ran after this write would delete the new copy.
         await self._fence.reach(request.as_of)
         async with self.window.taken(exchange.link.peer, request.size):
             with self._buffers.lent(request.size) as data:
@@ -101,7 +108,7 @@ class PeerApi:
                     stored = await self._unsynced.take(address, data)
                 else:
                     stored = Stored(had=not await self._store.put(address, data))
-        self._count(request.size, 0)
+        self._count_bytes(request.size, 0)
         if request.pass_on:
             self._pass_on([address], exchange.link.peer, request.copies)
         await exchange.respond(stored)
@@ -111,11 +118,11 @@ class PeerApi:
         addresses, sizes = addresses_in(request.addresses, ASK_CHUNKS_MAX), request.sizes
         if not (len(sizes) == len(addresses) and min(sizes, default=0) > 0 and sum(sizes) == request.size):
             raise RemoteProtocolError(
-                f"{len(addresses)} chunks with {len(sizes)} sizes and {request.size} bytes in all"
+                f"inconsistent request: {len(addresses)} chunks, {len(sizes)} sizes, {request.size} bytes in total"
             )
         if request.size > SEALED_BYTES_MAX:
-            raise RemoteProtocolError(f"a request stores at most {SEALED_BYTES_MAX} bytes, not {request.size}")
-        await self._fence.reach(request.as_of)  # before storing, see above
+            raise RemoteProtocolError(f"a request can store at most {SEALED_BYTES_MAX} bytes, not {request.size}")
+        await self._fence.reach(request.as_of)  # finish earlier deletions first, as in `_store_chunk`
         async with self.window.taken(exchange.link.peer, request.size):
             with self._buffers.lent(request.size) as data:
                 if await exchange.read_into(data) != request.size:
@@ -123,7 +130,7 @@ class PeerApi:
                 ends = itertools.accumulate(sizes)
                 parts = [data[end - size : end] for end, size in zip(ends, sizes, strict=True)]
                 await self._store.put_many(list(zip(addresses, parts, strict=True)))
-        self._count(request.size, 0)
+        self._count_bytes(request.size, 0)
         if request.pass_on:
             self._pass_on(addresses, exchange.link.peer, request.copies)
 
@@ -136,14 +143,17 @@ class PeerApi:
             except ChunkNotFound:
                 data = await self._recall(address)
             except ChunkCorrupt as error:
-                await self._damaged_here(address, str(error))
+                await self._report_damage(address, str(error))
                 raise
             await exchange.respond(ChunkFollows(len(data)))
             await exchange.send(data, last=True)
-        self._count(0, len(data))
+        self._count_bytes(0, len(data))
 
     async def _recall(self, address: Address) -> bytes:
-        """What a vault holds after it was ordered away. If that is damaged, nobody can replace it: it is not found."""
+        """Return a deleted chunk that this vault still keeps under its deletion hold.
+
+        Raises ChunkNotFound if there is no such chunk, and also if it is damaged, because no node could repair it.
+        """
         try:
             return await self._store.recall(address)
         except ChunkCorrupt as error:
@@ -153,47 +163,50 @@ class PeerApi:
     async def _fetch_chunks(self, exchange: Exchange, request: FetchChunks) -> None:
         addresses = addresses_in(request.addresses, ASK_CHUNKS_MAX)
         if not 0 < request.size_max <= SEALED_BYTES_MAX:
-            raise RemoteProtocolError(f"a request fetches 1 to {SEALED_BYTES_MAX} bytes, not {request.size_max}")
+            raise RemoteProtocolError(f"a request can fetch 1 to {SEALED_BYTES_MAX} bytes, not {request.size_max}")
         async with self.window.taken(exchange.link.peer, request.size_max):
             found = await self._store.get_many(addresses, request.size_max)
             parts = await asyncio.to_thread(intact, addresses, found, request.size_max)
             data = b"".join(parts)
             await exchange.respond(ChunksFollow([len(part) for part in parts], len(data)))
             await exchange.send(data, last=True)
-        self._count(0, len(data))
+        self._count_bytes(0, len(data))
 
     @answers(AskChunks)
     async def _ask_chunks(self, exchange: Exchange, request: AskChunks) -> None:
         raw = request.addresses
         if len(raw) % Address.size or len(raw) > ASK_CHUNKS_MAX * Address.size:
-            raise RemoteProtocolError(f"a request names at most {ASK_CHUNKS_MAX} addresses of {Address.size} bytes")
+            raise RemoteProtocolError(
+                f"a request can contain at most {ASK_CHUNKS_MAX} addresses of {Address.size} bytes"
+            )
         addresses = [Address(each) for each in split_addresses(raw)]
         await self._fence.reach(request.as_of)
         if request.settle:
             await self._unsynced.settle(addresses)
-        # The cluster must not count on what a vault holds after it was ordered to delete it; the sheet's owner may.
-        asked = self._store.which_here if exchange.link.role == RECOVERY else self._store.which
-        await exchange.respond(ChunksHeld(bytes(await asked(addresses))))
+        # Chunks under a deletion hold must not count as copies. Only a recovery client, which has the recovery sheet,
+        # sees them.
+        which = self._store.which_here if exchange.link.role == RECOVERY else self._store.which
+        await exchange.respond(ChunksHeld(bytes(await which(addresses))))
 
     @answers(CheckChunk)
     async def _check_chunk(self, exchange: Exchange, request: CheckChunk) -> None:
-        await exchange.respond(await reread(self._store, Address(request.address), self._damaged_here))
+        await exchange.respond(await reread(self._store, Address(request.address), self._report_damage))
 
     @answers(Propose)
     async def _propose(self, exchange: Exchange, request: Propose) -> None:
-        await exchange.respond(self._log().accept(request, exchange.link.peer))
+        await exchange.respond(self._require_consensus().accept(request, exchange.link.peer))
 
     @answers(ReadIndex)
     async def _read_index(self, exchange: Exchange, request: ReadIndex) -> None:
-        await exchange.respond(await self._log().answer_read_index(exchange.link.peer, request.term))
+        await exchange.respond(await self._require_consensus().answer_read_index(exchange.link.peer, request.term))
 
     @answers(AskTerm)
     async def _ask_term(self, exchange: Exchange, _: AskTerm) -> None:
         await exchange.respond(TermTold(self._consensus.told_term if self._consensus else 0))
 
-    def _log(self) -> Consensus:
+    def _require_consensus(self) -> Consensus:
         if self._consensus is None:
-            raise NotAllowed("a vault has no log; ask a full node")
+            raise NotAllowed("a vault has no Raft log; send this request to a full node")
         return self._consensus
 
     @answers(AskMembers)
@@ -208,21 +221,24 @@ class PeerApi:
     @answers(Redeem)
     async def _redeem(self, exchange: Exchange, request: Redeem) -> None:
         if self._admission is None:
-            raise NotAllowed("a vault cannot admit members; ask a full node")
+            raise NotAllowed("a vault cannot admit members; join through a full node")
         self._admission.tick()
         record, spent = await asyncio.to_thread(self._admission.check, request)
         await self._admission.admit(record, spent, request.level)
         if request.name:
-            self._spread_name(request.name)
+            self._broadcast_name(request.name)
         await exchange.respond(await asyncio.to_thread(self._admission.welcome, record))
 
     async def close(self) -> None:
-        """Stop the background work."""
+        """Stop the background task that fsyncs chunks after the response was sent."""
         await self._unsynced.close()
 
 
 class CopiesApi:
-    """The copies of this node, on vaults too: what it holds, lacks, may delete and must keep."""
+    """Handles peers' requests about this node's chunk copies, for audits, repair and rebalancing. Vaults have it too.
+
+    Peers can list the copies, report missing or misplaced ones, and have copies verified before they delete their own.
+    """
 
     def __init__(
         self,
@@ -237,10 +253,10 @@ class CopiesApi:
         fence: Callable[[int], Awaitable[None]],
         hurry: Callable[[], Awaitable[None]],
     ) -> None:
-        """`fence(as_of)` returns once all deletions up to that log index are carried out here."""
+        """`fence(as_of)` returns once this node has carried out all deletions up to that log index."""
         self._node, self._members = context.node, context.members
         self._store, self._inventory, self._locks = store, inventory, locks
-        self._owed, self._release, self._damaged_here = owed, release, damaged_here
+        self._pending_copies, self._release, self._report_damage = owed, release, damaged_here
         self._fence, self._hurry = fence, hurry
 
     @answers(AskInventory)
@@ -260,24 +276,28 @@ class CopiesApi:
         await self.take(request)
 
     async def take(self, notice: Message) -> None:
-        """Note missing copies durably, or consider misplaced ones for deletion. The leader calls this for its own node.
+        """Handle a notice that this node lacks copies (OweChunks) or has misplaced ones (ReleaseChunks).
 
-        RemoteProtocolError: the notice is malformed. StoreError, StaleLayout: it was not noted and must be sent
-        again.
+        Missing copies are queued durably for repair, and misplaced ones become candidates for deletion. The leader
+        calls this directly for its own node. Raises RemoteProtocolError if the notice is malformed, and StoreError or
+        StaleLayout if it was not recorded and must be sent again.
         """
         assert isinstance(notice, OweChunks | ReleaseChunks)
         addresses = addresses_in(notice.addresses, OWE_CHUNKS_MAX)
         if isinstance(notice, ReleaseChunks):
-            check_revision(notice.revision, self._members.revision)  # under another layout it would be dropped later
+            # Under another layout the notice would be dropped later.
+            check_revision(notice.revision, self._members.revision)
             _check_copies(addresses, notice.copies)
             self._release(addresses, notice.as_of, notice.copies)
             return
-        # under the older layout the chunk may not belong here, and the notice would be dropped
+        # Under this node's older layout the chunk may not belong here, so the notice would be dropped later.
         if notice.revision > self._members.revision:
             check_revision(notice.revision, self._members.revision)
         if len(notice.copies) != len(addresses):
-            raise RemoteProtocolError(f"{len(addresses)} addresses with {len(notice.copies)} copy counts")
-        await self._owed.owe_here(addresses, notice.copies)
+            raise RemoteProtocolError(
+                f"the request has {len(addresses)} addresses but {len(notice.copies)} copy counts"
+            )
+        await self._pending_copies.owe_here(addresses, notice.copies)
 
     @answers(ConfirmChunks)
     async def _confirm_chunks(self, exchange: Exchange, request: ConfirmChunks) -> None:
@@ -289,14 +309,18 @@ class CopiesApi:
         for address, copies in zip(addresses, request.copies or bytes(len(addresses)), strict=True):
             async with self._locks.hold(address):
                 check_revision(request.revision, self._members.revision)
-                found.append(await self._look(address, copies))
+                found.append(await self._verify_copy(address, copies))
         await exchange.respond(ChunksConfirmed(bytes(found)))
 
-    async def _look(self, address: Address, copies: int) -> int:
-        """Read the copy again, if this node should hold the chunk. `copies`: how many it needs; 0: the setting."""
+    async def _verify_copy(self, address: Address, copies: int) -> int:
+        """Reread and verify this node's copy of a chunk, and return GOOD, BAD or MISSING.
+
+        A chunk that the layout does not assign to this node counts as MISSING. `copies` is the chunk's target number of
+        copies; 0 means the cluster's setting.
+        """
         if self._node not in holders(address.digest, self._members.layout, copies):
             return MISSING
-        checked = await reread(self._store, address, self._damaged_here)
+        checked = await reread(self._store, address, self._report_damage)
         return GOOD if checked.held else BAD if checked.damaged else MISSING
 
     @answers(HurryRepair)
@@ -306,11 +330,14 @@ class CopiesApi:
 
 def _check_copies(addresses: Sequence[Address], copies: bytes) -> None:
     if copies and len(copies) != len(addresses):
-        raise RemoteProtocolError(f"{len(addresses)} addresses with {len(copies)} numbers of copies")
+        raise RemoteProtocolError(f"the request has {len(addresses)} addresses but {len(copies)} copy counts")
 
 
 def addresses_in(packed: bytes, most: int) -> list[Address]:
-    """Split into addresses of 32 bytes, at most `most`. RemoteProtocolError."""
+    """Split `packed` into chunk addresses of 32 bytes each.
+
+    Raises RemoteProtocolError if its length is not a multiple of 32, or if it has more than `most` addresses.
+    """
     if len(packed) % Address.size or len(packed) > most * Address.size:
         raise RemoteProtocolError(f"expected at most {most} addresses of {Address.size} bytes, got {len(packed)} bytes")
     return [Address(each) for each in split_addresses(packed)]

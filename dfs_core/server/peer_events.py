@@ -1,4 +1,4 @@
-"""The callbacks of a node's mesh: passes connections, disconnections and one-way messages on to the node's parts.
+"""Routes the events of the mesh (connections, disconnections and one-way messages) to the parts of a node.
 
 Requests, which have a response, go through `api/dispatch.py` instead.
 """
@@ -49,7 +49,7 @@ class PeerEvents:
     witness_role: WitnessRole | None
 
     def hello(self) -> HelloFacts:
-        """Return what this node says about itself when a connection is opened."""
+        """Return the fields that this node sends in its HELLO message when a connection is opened."""
         log = self.replica.log if self.replica else self.witness_role.log if self.witness_role else self.renewal
         return HelloFacts(
             boot=self.local.facts.boot,
@@ -77,6 +77,7 @@ class PeerEvents:
 
     def lost(self, node: NodeId, reason: str) -> None:
         self.context.events.publish(PeerLost(str(node), reason))
+        # The dashboard's timeline parses this text, and the one in `connected`.
         self.context.events.record("warning", f"lost the link to {node.short}: {reason}")
 
     def notified(self, link: Link, message: msgspec.Struct) -> None:

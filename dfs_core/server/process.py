@@ -1,4 +1,7 @@
-"""One node as a process: event loop, signals, logging, and the line that says that it is ready."""
+"""Run one node as a process: set up the event loop, signals and logging, and print a line when it is ready.
+
+If a database turns out to be damaged, the node is restarted within the process to rebuild it (see `db_repair.py`).
+"""
 
 from __future__ import annotations
 
@@ -23,19 +26,20 @@ from dfs_core.util.log_format import LogLines
 from dfs_core.util.malloc import returning_memory, use_one_heap
 
 _log = logging.getLogger(__name__)
-KEPT = "The node ends and must not be started again. Its data stays on the disk"
+EXPELLED_NOTE = "The node is stopping and must not be started again. Its data stays on the disk"
 LOG_FORMAT = "%(asctime)s %(levelname)s %(message)s"
 REPEAT_S = 600.0
-REPEATS_MAX = 1000  # texts that are remembered
+REPEATS_MAX = 1000  # how many distinct warnings are remembered
 
 
 _formatter = LogLines(LOG_FORMAT)
 
 
 class Repeats:
-    """A log filter that leaves out a warning with the same text as one in the last ten minutes.
+    """A log filter that drops a warning if the same text was logged in the last ten minutes.
 
-    On a full disk, each attempt to write gives a warning, about two a second. Events are changes and always pass.
+    Without it, a full disk would log about two warnings a second, one for each failed write. The node's events always
+    pass, because each one reports a change.
     """
 
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
@@ -55,10 +59,11 @@ class Repeats:
 
 
 def run_node(config: NodeConfig) -> int:
-    """Run one node until SIGTERM or SIGINT. Returns 0 when it stopped on request.
+    """Run one node until SIGTERM or SIGINT, then return the exit code 0.
 
-    Prints one JSON line on standard output once the node is ready; everything else goes to standard error.
-    DfsError: it could not start, or a part of it failed. Expelled: the cluster refuses it for good.
+    Prints one line of JSON on standard output once the node is ready; everything else goes to standard error. Raises a
+    DfsError if the node cannot start or one of its parts fails, and Expelled if the cluster has permanently rejected
+    it.
     """
     use_one_heap()
     handler = logging.StreamHandler(sys.stderr)
@@ -73,22 +78,22 @@ def run_node(config: NodeConfig) -> int:
 
 
 async def _run(config: NodeConfig) -> int:
-    asked = asyncio.Event()
+    stop_requested = asyncio.Event()
     loop = asyncio.get_running_loop()
     for name in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(name, asked.set)
-    repairs, said = Repairs(config.data_dir.absolute()), False
+        loop.add_signal_handler(name, stop_requested.set)
+    repairs, announced = Repairs(config.data_dir.absolute()), False
     while True:
         try:
-            node = await _started(config, asked)
+            node = await _start_node(config, stop_requested)
             if node is None:
                 return 0
-            _formatter.named = node.in_text  # the names of nodes instead of their ids
+            _formatter.named = node.in_text  # log the names of nodes instead of their ids
             try:
-                if not said:
+                if not announced:
                     print(json.dumps(node.ready_line), flush=True)
-                    said = True
-                await _work(config, node, asked)
+                    announced = True
+                await _serve(config, node, stop_requested)
             finally:
                 await node.stop()
             return 0
@@ -99,49 +104,55 @@ async def _run(config: NodeConfig) -> int:
             await asyncio.to_thread(repairs.prepare, cause)
 
 
-async def _work(config: NodeConfig, node: Node, asked: asyncio.Event) -> None:
+async def _serve(config: NodeConfig, node: Node, stop_requested: asyncio.Event) -> None:
     with returning_memory():
         async with s3_endpoint(config):
             if config.metrics:
-                await _until_with_metrics(node, config.metrics, asked)
+                await _run_with_metrics(node, config.metrics, stop_requested)
             else:
-                await _until_asked(node, asked)
+                await _run_until_stopped(node, stop_requested)
 
 
-async def _started(config: NodeConfig, asked: asyncio.Event) -> Node | None:
-    """A node that is ready; None if it was asked to stop before. On a full disk, wait until there is space."""
-    said = False
-    while not asked.is_set():
+async def _start_node(config: NodeConfig, stop_requested: asyncio.Event) -> Node | None:
+    """Start a node and return it. If the disk is full, wait until there is space.
+
+    Returns None if `stop_requested` is set before the node could start.
+    """
+    warned = False
+    while not stop_requested.is_set():
         node = Node(config)
         try:
             await node.start()
         except StoreFull as error:
             if await asyncio.to_thread(DiskReserve(config.data_dir).give_up):
                 continue
-            if not said:
-                _log.warning("the node starts as soon as there is disk space: %s", error)
-            said = True
+            if not warned:
+                _log.warning("the node will start as soon as there is free disk space: %s", error)
+            warned = True
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(FULL_WAIT_S):
-                    await asked.wait()
+                    await stop_requested.wait()
         else:
             return node
     return None
 
 
-async def _until_with_metrics(node: Node, place: str, asked: asyncio.Event) -> None:
-    """As `_until_asked`, while metrics are served."""
+async def _run_with_metrics(node: Node, address: str, stop_requested: asyncio.Event) -> None:
+    """Run the node as `_run_until_stopped` does, and serve Prometheus metrics at `address` while it runs."""
     from dfs_core.server.api.metrics import MetricsServer  # most nodes need no Prometheus
 
-    async with MetricsServer(node.status, node.healing.crew.listing).listening(place) as bound:
-        _log.info("metrics are at http://%s/metrics", bound)
-        await _until_asked(node, asked)
+    async with MetricsServer(node.status, node.chunk_service.crew.listing).listening(address) as bound:
+        _log.info("serving metrics at http://%s/metrics", bound)
+        await _run_until_stopped(node, stop_requested)
 
 
-async def _until_asked(node: Node, asked: asyncio.Event) -> None:
-    """Return when asked to stop. Raises the error that made the node fail."""
+async def _run_until_stopped(node: Node, stop_requested: asyncio.Event) -> None:
+    """Run the node until `stop_requested` is set.
+
+    Raises the node's error if it fails, and Expelled if the cluster has permanently rejected it.
+    """
     working = asyncio.create_task(node.run(), name="node")
-    waiting = asyncio.create_task(asked.wait(), name="signals")
+    waiting = asyncio.create_task(stop_requested.wait(), name="signals")
     expelled = asyncio.create_task(node.expelled(), name="expelled")
     try:
         await asyncio.wait({working, waiting, expelled}, return_when=asyncio.FIRST_COMPLETED)
@@ -154,19 +165,19 @@ async def _until_asked(node: Node, asked: asyncio.Event) -> None:
                 failed, others = group.split(DfsError)
                 if failed is None or others is not None:
                     raise
-                error = next(iter(_flat(failed)))
-                _log.error("the node stops: %s", error)
+                error = next(iter(_flatten(failed)))
+                _log.error("the node is stopping because of an error: %s", error)
                 raise error from group
-        if expelled.done() and not asked.is_set():
-            raise Expelled(f"the cluster refuses this node for good: {expelled.result()}. {KEPT}")
+        if expelled.done() and not stop_requested.is_set():
+            raise Expelled(f"the cluster has permanently rejected this node: {expelled.result()}. {EXPELLED_NOTE}")
     finally:
         for task in (working, waiting, expelled):
             task.cancel()
         await asyncio.gather(working, waiting, expelled, return_exceptions=True)
 
 
-def _flat(group: BaseExceptionGroup[DfsError]) -> list[DfsError]:
+def _flatten(group: BaseExceptionGroup[DfsError]) -> list[DfsError]:
     found: list[DfsError] = []
     for error in group.exceptions:
-        found.extend(_flat(error) if isinstance(error, BaseExceptionGroup) else [error])
+        found.extend(_flatten(error) if isinstance(error, BaseExceptionGroup) else [error])
     return found

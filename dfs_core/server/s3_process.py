@@ -1,7 +1,7 @@
-"""The S3 endpoint that a node starts along with itself (setting `s3`).
+"""Run the S3 gateway as a child process of the node, if the setting `s3` is set.
 
-It is a process of its own, because its work would hold up the node. It ends with the node, however that ends: its
-standard input is a pipe from the node, which the system closes.
+The gateway is a separate process because its work would stall the node. It exits whenever the node does, even after a
+crash: its standard input is a pipe from the node, and the operating system closes that pipe.
 """
 
 from __future__ import annotations
@@ -17,37 +17,37 @@ from subprocess import DEVNULL, PIPE
 from dfs_core.server.config import NodeConfig
 
 _log = logging.getLogger(__name__)
-_AGAIN_AFTER_S = (1.0, 5.0, 30.0)
-_STOP_S = 10.0
+_RESTART_DELAYS_S = (1.0, 5.0, 30.0)
+_STOP_TIMEOUT_S = 10.0
 
 
 @contextlib.asynccontextmanager
 async def s3_endpoint(config: NodeConfig) -> AsyncIterator[None]:
-    """Within, the endpoint runs, if the node has one. It is started again when it ends by itself."""
+    """Run the S3 gateway, if one is configured, for the duration of the block. It is restarted whenever it exits."""
     if not config.s3:
         yield
         return
-    keeping = asyncio.create_task(_keep_running(config), name="s3-endpoint")
+    supervisor = asyncio.create_task(_supervise(config), name="s3-endpoint")
     try:
         yield
     finally:
-        keeping.cancel()
-        await asyncio.gather(keeping, return_exceptions=True)
+        supervisor.cancel()
+        await asyncio.gather(supervisor, return_exceptions=True)
 
 
-async def _keep_running(config: NodeConfig) -> None:
+async def _supervise(config: NodeConfig) -> None:
     command = [sys.executable, "-m", "dfs_core", "serve", "s3", "--data-dir", str(config.data_dir)]
     command += ["--listen", config.s3, "--until-input-ends"]
     if config.s3_domain:
         command += ["--domain", config.s3_domain]
     if config.s3_certificate:
         command += ["--certificate", config.s3_certificate]
-    # The address of a webhook is often a secret, and everybody on the machine can read the options of a process.
+    # A webhook's URL is often a secret, and every user of the machine can read a process's command line.
     environment = {**os.environ, "DFS_S3_EVENTS": config.s3_events}
     failures = 0
     while True:
         started = asyncio.get_running_loop().time()
-        # In a session of its own, Ctrl-C reaches only the node, which then stops the endpoint.
+        # The gateway gets its own session, so Ctrl-C reaches only the node, which then stops the gateway.
         process = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=DEVNULL, start_new_session=True, env=environment
         )
@@ -57,9 +57,9 @@ async def _keep_running(config: NodeConfig) -> None:
             if process.returncode is None:
                 process.terminate()
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(process.wait(), _STOP_S)
+                    await asyncio.wait_for(process.wait(), _STOP_TIMEOUT_S)
         lasted = asyncio.get_running_loop().time() - started
-        failures = 0 if lasted > _AGAIN_AFTER_S[-1] else failures + 1
-        pause_s = _AGAIN_AFTER_S[min(failures, len(_AGAIN_AFTER_S)) - 1] if failures else 0.0
-        _log.error("the S3 endpoint ended with code %d and is started again in %g s", code, pause_s)
+        failures = 0 if lasted > _RESTART_DELAYS_S[-1] else failures + 1
+        pause_s = _RESTART_DELAYS_S[min(failures, len(_RESTART_DELAYS_S)) - 1] if failures else 0.0
+        _log.error("the S3 gateway exited with code %d; restarting it in %g s", code, pause_s)
         await asyncio.sleep(pause_s)

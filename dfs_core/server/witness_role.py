@@ -54,7 +54,7 @@ class WitnessRole:
         return self.witness.log if self.witness is not None else self._unusable
 
     def voters(self) -> tuple[NodeId, ...]:
-        """Return the voters as this vault's log has them. A vault that does not vote knows none."""
+        """Return the Raft voters according to this vault's log, or an empty tuple if the vault does not vote."""
         return tuple(self.witness.voters) if self.witness is not None else ()
 
     def alarms(self) -> list[str]:
@@ -66,7 +66,11 @@ class WitnessRole:
         return self._context.node in self._context.members.layout.witnesses
 
     async def _open(self) -> None:
-        """Raises StoreFull if the disk has no space now. Any other failure ends this vault's voting."""
+        """Open the witness's log.
+
+        Raises StoreFull if the disk is full, so that the caller can retry. After any other StoreError the vault does
+        not vote.
+        """
         try:
             self.witness = await asyncio.to_thread(
                 Witness,

@@ -1,1 +1,1 @@
-"""What a node answers to clients: files, keys, settings and status. `dispatch` finds the handler of a request."""
+"""Handlers for the requests of clients: files, keys, settings and status. `dispatch` routes requests to them."""

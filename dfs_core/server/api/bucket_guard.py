@@ -1,7 +1,8 @@
-"""The rules of a bucket, which only those who may manage the cluster change.
+"""Detect requests that change a bucket's configuration, which requires the permission to manage the cluster.
 
-They are attributes of the entry of its folder (`model/s3_versioning.py`): its policy, its versioning, its lifecycle
-rules. An S3 endpoint carries them out with all rights, so whoever writes them could have versions deleted for good.
+A bucket's policy, versioning state and lifecycle rules are attributes of the folder entry of its top-level folder
+(`model/s3_versioning.py`). The S3 gateway enforces them with full permissions, so anyone who can write them could have
+versions deleted permanently.
 """
 
 from __future__ import annotations
@@ -26,53 +27,61 @@ from dfs_core.model.ids import FOLDER_PART, spellings
 from dfs_core.model.s3_versioning import CREATED, has_rules
 from dfs_core.server.api.keys import Lookup, Progress, catch_up_or_fail
 
-_VERSIONS_LOOKED_AT = 100
-_COVERED_MAX = 5  # versions without rules that may follow the one with them: the history keeps some of each key
+_VERSIONS_SCANNED_MAX = 100
+# How many plain versions may follow the version with the configuration. The history keeps only the last few versions of
+# a key, so more could push the configuration out.
+_NEWER_VERSIONS_MAX = 5
 
 
 class BucketRules:
+    """Decides whether a request would change the configuration of a bucket."""
+
     def __init__(self, log: Progress, catalog: CatalogReader, lookup: Lookup) -> None:
         self._log, self._catalog, self._lookup = log, catalog, lookup
 
     async def changed_by(self, request: msgspec.Struct) -> bool:
-        """Whether a request writes, ends or covers the rules of a bucket."""
+        """Return whether `request` would write, remove or supersede the configuration of a bucket."""
         given = _attributes_in(request)
         if any(map(has_rules, given)):
             return True
-        covers = any(CREATED in each for each in given)  # then earlier versions of the entry do not count any more
+        # A version with CREATED supersedes all earlier versions of the entry.
+        supersedes = any(CREATED in each for each in given)
         if isinstance(request, DescribeStore):
-            return covers  # it does not say for which key
+            return supersedes  # the request does not name its key
         written, removed = _entries_in(request)
         if not written and not removed:
             return False
         await catch_up_or_fail(self._log)
-        return await asyncio.to_thread(self._changes, request, written, removed, covers)
+        return await asyncio.to_thread(self._changes, request, written, removed, supersedes)
 
-    def _changes(self, request: msgspec.Struct, written: list[str], removed: list[str], covers: bool) -> bool:
+    def _changes(self, request: msgspec.Struct, written: list[str], removed: list[str], supersedes: bool) -> bool:
         if written and isinstance(request, CopyKey):
             copied = self._attributes_of(request.source, request.version)
             if has_rules(copied):
                 return True
-            covers = CREATED in copied
-        return any(self._covered(entry) >= 0 for entry in removed) or any(
-            self._covered(entry) >= (0 if covers else _COVERED_MAX) for entry in written
+            supersedes = CREATED in copied
+        return any(self._versions_since_config(entry) >= 0 for entry in removed) or any(
+            self._versions_since_config(entry) >= (0 if supersedes else _NEWER_VERSIONS_MAX) for entry in written
         )
 
     def _attributes_of(self, key: str, version: int) -> Mapping[str, str]:
-        """Of a version, or for 0 of the newest."""
+        """Return the attributes of a version of `key` (0 means the newest), or an empty mapping if it does not
+        exist.
+        """
         for spelled in spellings(key):
             found = self._catalog.history(spelled, 1, version + 1 if version else 0, heads=True)
             if found and not found[0].removed:
                 return dict(self._lookup.head_of(found[0]).attributes)
         return {}
 
-    def _covered(self, entry: str) -> int:
-        """How many versions without rules follow the one that has those of the bucket; -1: it has none.
+    def _versions_since_config(self, entry: str) -> int:
+        """Return how many versions of the folder entry are newer than the one with the bucket's configuration.
 
-        Programs that know nothing of buckets write such versions, with the permissions of the folder.
+        Returns -1 if the bucket has no configuration. Such newer versions come from programs that know nothing about
+        buckets and only store the folder's file mode.
         """
         for spelled in spellings(entry):
-            for number, version in enumerate(self._catalog.history(spelled, _VERSIONS_LOOKED_AT, heads=True)):
+            for number, version in enumerate(self._catalog.history(spelled, _VERSIONS_SCANNED_MAX, heads=True)):
                 if version.removed:
                     break
                 attributes = dict(self._lookup.head_of(version).attributes)
@@ -90,7 +99,7 @@ def _attributes_in(request: msgspec.Struct) -> list[Iterable[str]]:
 
 
 def _entries_in(request: msgspec.Struct) -> tuple[list[str], list[str]]:
-    """The entries of folders at the top of the store that a request writes, and those that it removes."""
+    """Return the keys of the top-level folder entries that `request` writes, and of those that it removes."""
     written: list[str] = []
     removed: list[str] = []
     if isinstance(request, StoreFile | ComposeFile):
@@ -103,8 +112,8 @@ def _entries_in(request: msgspec.Struct) -> tuple[list[str], list[str]]:
         removed = [request.key]
     elif isinstance(request, RemoveKeys):
         removed = [f"{key.rstrip('/')}/{FOLDER_PART}" for key in request.keys] if request.prefix else request.keys
-    return _of_buckets(written), _of_buckets(removed)
+    return _bucket_entries(written), _bucket_entries(removed)
 
 
-def _of_buckets(keys: Iterable[str]) -> list[str]:
+def _bucket_entries(keys: Iterable[str]) -> list[str]:
     return [key for key in keys if key.count("/") == 1 and key.endswith(f"/{FOLDER_PART}")]

@@ -1,4 +1,4 @@
-"""Folders with a number of copies of their own, for clients: showing and changing them."""
+"""Handlers for `dfs-core copies`, which shows and sets the target number of copies per folder."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ID_BYTES = 16
 
 
 class FolderCopiesApi:
-    """One for each full node."""
+    """Handles the requests to list and set the number of copies per folder. Each full node has one instance."""
 
     def __init__(self, context: FullContext, levels: Levels) -> None:
         self._context, self._catalog, self._levels = context, context.catalog, levels
@@ -28,7 +28,7 @@ class FolderCopiesApi:
     @answers(ListCopies)
     async def _list(self, exchange: Exchange, request: ListCopies) -> None:
         stale = not await self._context.consensus.catch_up()
-        path = await asyncio.to_thread(self._known, request.path) if request.path else ""
+        path = await asyncio.to_thread(self._normal_form, request.path) if request.path else ""
         folders = await asyncio.to_thread(self._folders, path, sizes=request.sizes)
         counting = await asyncio.to_thread(self._catalog.is_recounting)
         await exchange.respond(CopiesListed(folders, counting, stale))
@@ -36,8 +36,8 @@ class FolderCopiesApi:
     @answers(ChooseCopies)
     async def _choose(self, exchange: Exchange, request: ChooseCopies) -> None:
         if not 0 <= request.copies <= COPIES_MAX:
-            raise InvalidInput(f"a folder has 1 to {COPIES_MAX} copies, not {request.copies}")
-        path = await asyncio.to_thread(self._known, request.path)
+            raise InvalidInput(f"a folder can have 1 to {COPIES_MAX} copies, not {request.copies}")
+        path = await asyncio.to_thread(self._normal_form, request.path)
         chosen = await asyncio.to_thread(self._catalog.folder_copies)
         if request.copies or path in chosen:
             await self._levels.reach(CHOOSES_COPIES)
@@ -47,8 +47,11 @@ class FolderCopiesApi:
                 raise Refused(outcome.reason, outcome.text)
         await exchange.respond(Done())
 
-    def _known(self, path: str) -> str:
-        """The normal form that the store has. Blocks. InvalidInput."""
+    def _normal_form(self, path: str) -> str:
+        """Return `path` in the Unicode normal form in which the cluster has it. Does blocking I/O.
+
+        Raises InvalidInput if `path` is not a valid key.
+        """
 
         def is_known(one: str) -> bool:
             return self._catalog.current(one) is not None or bool(self._catalog.names(f"{one}/", "", 1))
@@ -56,7 +59,11 @@ class FolderCopiesApi:
         return known_spelling(check_key(path.rstrip("/")), is_known)
 
     def _folders(self, path: str, *, sizes: bool) -> list[FolderCopies]:
-        """This folder, or all with a number behind what is in none of them. Blocks: `sizes` reads that of each file."""
+        """Return the number of copies of the folder `path`. Does blocking I/O.
+
+        If `path` is empty, return the cluster's default first, and then every folder that has its own setting. With
+        `sizes`, also count the files and bytes of each, which reads the size of every file.
+        """
         layout, chosen = self._catalog.layout(), self._catalog.folder_copies()
         counts = self._catalog.counts()
         found = {"": (counts.files, counts.logical_bytes - counts.hidden_bytes) if sizes else (0, 0)}
@@ -65,11 +72,11 @@ class FolderCopiesApi:
                 found[each] = self._size(each) if sizes else (0, 0)
         own = dict(found)
         for each, (files, size) in found.items():
-            if each:  # it does not count for the folder around it
-                around = each.rpartition("/")[0]
-                while around not in found:
-                    around = around.rpartition("/")[0]
-                own[around] = own[around][0] - files, own[around][1] - size
+            if each:  # subtract its files from the enclosing folder
+                parent = each.rpartition("/")[0]
+                while parent not in found:
+                    parent = parent.rpartition("/")[0]
+                own[parent] = own[parent][0] - files, own[parent][1] - size
         shown = [path] if path else [*own]
         numbers = [copies or layout.copies for copies in self._catalog.copies_for(shown)]
         return [
@@ -78,7 +85,9 @@ class FolderCopiesApi:
         ]
 
     def _size(self, path: str) -> tuple[int, int]:
-        """The number and size of the files in a folder, or of a single one."""
+        """Return the number and total size of the files in the folder `path`, including a file with exactly that
+        key.
+        """
         file, after = self._catalog.current(path), ""
         files, size = (1, file.size) if file else (0, 0)
         while True:

@@ -1,12 +1,12 @@
-"""Calls the handler of each request, for peers and clients alike.
+"""Route each request, from a peer or a client, to its handler.
 
-Which role may send a request is checked at the link (`transport/roles.py`). One more rule applies here: a peer that has
-read further in the log than this node may know of a removal that this node has not seen yet. Until this node has caught
-up, it answers such a peer only about the log, the member list and encrypted chunks. Other requests wait for
-LEVEL_WAIT_S and are then refused as stale.
+Whether the sender's role may send a request is checked earlier, by the link (`transport/roles.py`). One more rule
+applies here: a peer that is further ahead in the log may know that a member was removed while this node does not know
+it yet. Until this node has caught up, it serves such a peer only requests about the log, the member list and encrypted
+chunks. Other requests wait for up to CATCH_UP_TIMEOUT_S and are then refused as stale.
 
-"Read further" compares the revision of the member list, not the applied index: a vault does not follow the log, so full
-nodes would reject all its requests. The revision of a removal is the same on all nodes.
+"Further ahead" compares revisions of the member list, not applied log indexes, because a vault does not follow the log
+and full nodes would reject all its requests. A removal has the same revision on all nodes.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from dfs_core.encoding.peer_messages import (
 from dfs_core.errors import DfsError, FileDamaged, NotAllowed, StaleLayout
 from dfs_core.transport.exchange import Exchange, Handler
 
-REPAIRS = ". This node repairs itself now: try again in a moment, or ask another full node"
+REPAIR_ADVICE = ". This node is repairing itself: try again in a moment, or use another full node"
 LEVEL_WAIT_S = 2.0
-LEVEL_LOOK_S = 0.02
+CATCH_UP_POLL_S = 0.02
 ALLOWED_BEHIND: tuple[type[msgspec.Struct], ...] = (
     AskMembers,
     AskTerm,
@@ -53,9 +53,9 @@ Method = Callable[[Part, Exchange, Request], Awaitable[None]]
 
 
 def answers(kind: type[Request]) -> Callable[[Method[Part, Request]], Method[Part, Request]]:
-    """Mark a method as the handler of one kind of request. `Dispatcher.add` finds it.
+    """Return a decorator that marks a method as the handler for requests of type `kind`.
 
-    If it returns without an answer, the answer is `Done`.
+    `Dispatcher.add` registers the marked methods. If a handler returns without responding, the response is `Done`.
     """
 
     def mark(method: Method[Part, Request]) -> Method[Part, Request]:
@@ -66,12 +66,12 @@ def answers(kind: type[Request]) -> Callable[[Method[Part, Request]], Method[Par
 
 
 def handlers_of(part: object) -> dict[type[msgspec.Struct], Handler]:
-    """The handlers of an object, by kind of request."""
+    """Return the methods of `part` that are marked with `@answers`, as handlers keyed by request type."""
 
     async def handle(method: Callable[[Exchange, msgspec.Struct], Awaitable[None]], exchange: Exchange) -> None:
         await method(exchange, exchange.request)
 
-    members: dict[str, object] = {}  # `inspect.getmembers_static` takes a fifth of a small node's start
+    members: dict[str, object] = {}  # `inspect.getmembers_static` would take a fifth of a small node's start time
     for base in reversed(type(part).__mro__):
         members |= vars(base)
     marked = [name for name, value in members.items() if hasattr(value, "answers")]
@@ -80,7 +80,7 @@ def handlers_of(part: object) -> dict[type[msgspec.Struct], Handler]:
 
 
 class Dispatcher:
-    """Finds and calls handlers."""
+    """Routes each request to the handler that is registered for its type."""
 
     def __init__(
         self,
@@ -91,50 +91,53 @@ class Dispatcher:
         named: Callable[[str], str] = str,
         check: Callable[[Exchange], Awaitable[None]] | None = None,
     ) -> None:
-        """`applied()`: the revision of this node's member list. `instead()`: an explanation for requests without a
-        handler; empty: a general one. `named` puts names of nodes into errors for clients. `check` refuses requests of
-        operators without the right.
+        """`applied()` returns the revision of this node's member list.
+
+        `redirection()` returns the error text for requests that have no handler; if it is empty, a generic text is
+        used. `with_names(text)` replaces node ids by names in errors that go to clients. `authorize(exchange)` raises
+        an error if an operator lacks the permission for a request.
         """
-        self._applied, self._clock, self._instead, self._named = applied, clock, instead, named
-        self._check = check
+        self._applied, self._clock, self._redirection, self._with_names = applied, clock, instead, named
+        self._authorize = check
         self._handlers: dict[type[msgspec.Struct], Handler] = {}
 
     def add(self, part: object) -> None:
         """Register the methods of `part` that are marked with `answers`."""
         handlers = handlers_of(part)
-        twice = self._handlers.keys() & handlers.keys()
-        if twice:
-            raise ValueError(f"two handlers for {twice}")
+        duplicates = self._handlers.keys() & handlers.keys()
+        if duplicates:
+            raise ValueError(f"two handlers for {duplicates}")
         self._handlers.update(handlers)
 
     async def handle(self, exchange: Exchange) -> None:
-        """Answer one request. NotAllowed: this node has no handler for it, for example a vault that is asked for
-        files.
+        """Handle one request.
+
+        Raises NotAllowed if this node has no handler for it, for example if a vault receives a request about files.
         """
         kind = type(exchange.request)
-        if self._check is not None and exchange.link.role == "operator":
-            await self._check(exchange)
+        if self._authorize is not None and exchange.link.role == "operator":
+            await self._authorize(exchange)
         handler = self._handlers.get(kind)
         if handler is None:
             raise NotAllowed(
-                self._instead() or f"this node does not answer {kind.__name__}: ask a full node that is ready"
+                self._redirection() or f"this node does not handle {kind.__name__}: use a full node that is ready"
             )
         if exchange.link.peer is not None and kind not in ALLOWED_BEHIND:
-            await self._level(exchange.link.hello.read_to)
+            await self._wait_until_caught_up(exchange.link.hello.read_to)
         try:
             await handler(exchange)
         except DfsError as error:
             if exchange.link.role in CLIENTS:
-                advice = REPAIRS if isinstance(error, FileDamaged) else ""
-                error.args = (self._named(str(error)) + advice,)
+                advice = REPAIR_ADVICE if isinstance(error, FileDamaged) else ""
+                error.args = (self._with_names(str(error)) + advice,)
             raise
 
-    async def _level(self, read_to: int) -> None:
+    async def _wait_until_caught_up(self, read_to: int) -> None:
         deadline = self._clock.now() + LEVEL_WAIT_S
         while self._applied() < read_to:
             if self._clock.now() >= deadline:
                 raise StaleLayout(
-                    f"this node has read the log up to {self._applied()}, the asking node up to {read_to}: try again "
-                    "in a moment"
+                    f"this node has read the log up to entry {self._applied()}, but the requesting node up to "
+                    f"{read_to}: try again in a moment"
                 )
-            await self._clock.sleep(LEVEL_LOOK_S)
+            await self._clock.sleep(CATCH_UP_POLL_S)

@@ -1,4 +1,4 @@
-"""Storing and retrieving files for clients, and the transfers that are under way."""
+"""Handlers for clients' uploads and downloads, and the tracking of these transfers and their progress."""
 
 from __future__ import annotations
 
@@ -80,12 +80,12 @@ from dfs_core.util.rate import Rate
 REPORT_INTERVAL_S = 0.25  # between two progress reports of a transfer
 
 ENDED_KEPT = 50
-AT_HAND_S = 0.5  # a holder that needs longer for a small chunk is slow
-PART_BYTES = MIB  # a smaller part of a file is not reported: programs look into files with many such reads
+PREFETCH_TIMEOUT_S = 0.5  # a node that takes longer to deliver a small chunk counts as slow
+UNLISTED_RANGE_BYTES_MAX = MIB  # smaller range reads are not listed as transfers, because programs issue many of them
 
 
 class RunningTransfer:
-    """One transfer; the code that runs it reports its progress here."""
+    """The progress and state of one transfer. The code that performs the transfer updates it."""
 
     def __init__(self, transfers: Transfers, direction: str, key: str, total: int, *, listed: bool) -> None:
         self.id, self.listed = secrets.token_hex(8), listed
@@ -100,9 +100,10 @@ class RunningTransfer:
         self.task: asyncio.Task[None] | None = None
 
     def moved(self, count: int, holders: Collection[NodeId] = (), copied: int = 0) -> None:
-        """`count` more bytes of the file are done; each of `holders` has confirmed one more chunk.
+        """Record that `count` more bytes are done, and that each node in `holders` has confirmed one more chunk.
 
-        `copied` more bytes have all wanted copies. Some of these reports come after the store has ended.
+        `copied` is how many more bytes have reached their target number of copies. Such updates may still arrive after
+        the upload has ended.
         """
         self._done += count
         self._copied += copied
@@ -110,19 +111,19 @@ class RunningTransfer:
             self._copies[str(holder)] = self._copies.get(str(holder), 0) + 1
         now = self._now()
         if self._state != "active":
-            self._transfers.tell(self)  # report each one: the last one cannot be known, and they are few
+            self._transfers.tell(self)  # publish every late update: they are few, and any may be the last
         elif now - self._reported >= REPORT_INTERVAL_S:
             self._rate = self._rate.observe(now, self._done)
             self._reported = now
             self._transfers.tell(self)
 
     def end(self, state: str, error: str = "") -> None:
-        """`state`: done, failed or cancelled."""
+        """Mark the transfer as ended. `state` is "done", "failed" or "cancelled"."""
         self._state, self._error, self._ended = state, error, self._now()
         self._transfers.ended(self)
 
     def facts(self) -> Transfer:
-        """Its state, as clients see it."""
+        """Return the transfer's current state in the form that is sent to clients."""
         ended = self._state != "active"
         now = self._ended if ended else self._now()
         elapsed = now - self._started
@@ -142,18 +143,19 @@ class RunningTransfer:
 
 
 class Transfers:
-    """All transfers of this node: those under way, and the last ones that ended."""
+    """Tracks the transfers of this node: the active ones and those that ended most recently."""
 
     def __init__(self, clock: Clock, events: EventBus) -> None:
         self.clock, self._events = clock, events
-        self.lent = PassedFiles()  # files that clients have lent and no transfer uses yet
+        self.lent = PassedFiles()  # files that clients have passed and that no transfer uses yet
         self._active: dict[str, RunningTransfer] = {}
         self._ended: deque[RunningTransfer] = deque(maxlen=ENDED_KEPT)
 
     def begin(self, direction: str, key: str, total: int, *, listed: bool = True) -> RunningTransfer:
-        """`direction`: store, retrieve or repair; `total` bytes, -1 unknown. `cancel` cancels the current task.
+        """Register a transfer that the current task performs. `Transfers.cancel` cancels that task.
 
-        Nobody is told of a transfer that is not `listed`.
+        `direction` is "store", "retrieve" or "repair". `total` is the size in bytes, or -1 if it is unknown. Unless
+        `listed` is true, the transfer appears in no listing or event.
         """
         transfer = RunningTransfer(self, direction, key, total, listed=listed)
         transfer.task = asyncio.current_task()
@@ -166,7 +168,10 @@ class Transfers:
     async def running(
         self, direction: str, key: str, total: int, exchange: Exchange, cancelled: str, *, listed: bool = True
     ) -> AsyncIterator[RunningTransfer]:
-        """A transfer that ends with this block. If it is not the client that cancels it, it is told `cancelled`."""
+        """Track a transfer for the duration of the block, and record whether it succeeded, failed or was cancelled.
+
+        If anything but the client itself cancels the transfer, the client receives an error with the text `cancelled`.
+        """
         transfer = self.begin(direction, key, total, listed=listed)
         try:
             yield transfer
@@ -192,7 +197,7 @@ class Transfers:
         self.tell(transfer)
 
     def cancel(self, transfer_id: str) -> bool:
-        """Cancel the task of a transfer. False: no such transfer is under way."""
+        """Cancel the task of a transfer. Returns False if no active transfer has this id."""
         transfer = self._active.get(transfer_id)
         if transfer is None or transfer.task is None:
             return False
@@ -200,80 +205,82 @@ class Transfers:
         return True
 
     def listing(self) -> list[Transfer]:
-        """Those under way, oldest first, then those that ended, newest first."""
+        """Return the active transfers, oldest first, followed by the ended ones, newest first."""
         return [transfer.facts() for transfer in (*self._active.values(), *reversed(self._ended))]
 
 
-TOLD_BYTES = 4 * MIB  # between two progress messages to the client
+PROGRESS_INTERVAL_BYTES = 4 * MIB  # between two progress messages to the client
 
 
 class LentSource:
-    """The first `size` bytes of a file that the client has lent, as the source of a store."""
+    """An upload source that reads the first `size` bytes from a file descriptor that the client has passed."""
 
     def __init__(self, file: PassedFile, size: int, exchange: Exchange) -> None:
         self._file, self._size, self._exchange = file, size, exchange
-        self._done = self._told = 0
+        self._done = self._last_progress = 0
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill `buffer` with the next bytes of the file."""
+        """Read the next bytes of the file into `buffer`, and return how many were read."""
         count = await asyncio.to_thread(self._file.read_into, buffer[: self._size - self._done], self._done)
         self._done += count
-        if self._done - self._told >= TOLD_BYTES:
-            self._told = self._done
+        if self._done - self._last_progress >= PROGRESS_INTERVAL_BYTES:
+            self._last_progress = self._done
             await self._exchange.event(FileMoved(self._done))
         return count
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
     async def confirm(self, content_hash: bytes) -> None:
-        """Let the client confirm that the file did not change while it was read. Raises the client's error."""
+        """Let the client confirm that the file did not change while it was read.
+
+        Raises the client's error if it did change.
+        """
         await self._exchange.event(FileMoved(self._done, content_hash.hex()))
         if await self._exchange.read(1):
-            raise InvalidInput("a store of a lent file must not send bytes on its stream")
+            raise InvalidInput("an upload that passes a file descriptor must not also send data")
 
 
 class LentTarget:
-    """A lent file that a retrieve writes to, instead of sending the bytes on the link."""
+    """A download target that writes to a file descriptor that the client has passed, bypassing the connection."""
 
     def __init__(self, file: PassedFile, at: int, exchange: Exchange) -> None:
         self._file, self._exchange = file, exchange
-        self._at = self._told = at
+        self._at = self._last_progress = at
 
     async def send(self, part: memoryview) -> None:
-        """Append `part`. FileUnusable: the disk is full or failed."""
+        """Append `part` to the file. Raises FileUnusable if the disk is full or fails."""
         await asyncio.to_thread(self._file.write, part, self._at)
         self._at += len(part)
-        if self._at - self._told >= TOLD_BYTES:
-            self._told = self._at
+        if self._at - self._last_progress >= PROGRESS_INTERVAL_BYTES:
+            self._last_progress = self._at
             await self._exchange.event(FileMoved(self._at))
 
     async def finish(self) -> None:
-        """Tell the client that everything is written."""
+        """Notify the client that all data has been written."""
         await self._exchange.event(FileMoved(self._at))
         await self._exchange.finish()
 
     def close(self) -> None:
-        """Close the file."""
         self._file.close()
 
 
 async def target_of(exchange: Exchange, lent: PassedFiles) -> LentTarget | None:
-    """The lent file that the client names as the target of a retrieve. None: the client reads the bytes from its
-    stream.
+    """Receive the client's choice of target for a download, and return the passed file to write to.
+
+    Returns None if the client wants to receive the data over the connection instead.
     """
-    said = bytearray(TOKEN_BYTES + PLACE_BYTES)
-    if not await exchange.read_into(said):
+    header = bytearray(TOKEN_BYTES + PLACE_BYTES)
+    if not await exchange.read_into(header):
         return None
-    token, at = bytes(said[:TOKEN_BYTES]), int.from_bytes(said[TOKEN_BYTES:])
+    token, at = bytes(header[:TOKEN_BYTES]), int.from_bytes(header[TOKEN_BYTES:])
     if at > FILE_BYTES_MAX:
-        raise InvalidInput(f"position {at} is beyond the largest file")
+        raise InvalidInput(f"offset {at} exceeds the maximum file size")
     return LentTarget(lent.take(token), at, exchange)
 
 
 class RetrievingApi:
-    """Handlers that return files."""
+    """Handles clients' requests to look up and download files."""
 
     def __init__(
         self,
@@ -284,24 +291,26 @@ class RetrievingApi:
         transfers: Transfers,
         moved: Callable[[int, int], None],
     ) -> None:
-        """`moved(stored, retrieved)` counts bytes."""
-        self._reader, self._lookup, self._facts = reader, lookup, facts
-        self._transfers, self._moved = transfers, moved
+        """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
+        self._reader, self._lookup, self._describer = reader, lookup, facts
+        self._transfers, self._count_bytes = transfers, moved
 
     @answers(RetrieveFile)
     async def _retrieve_file(self, exchange: Exchange, request: RetrieveFile) -> None:
         opened = await self._lookup.find(request.key, request.hash, request.version)
         start, end = check_range(request.start, None if request.end < 0 else request.end, opened.head.size)
         waits = request.lends and end - start >= CLIENT_BLOCK_BYTES
-        follows = FileFollows(self._facts.entry(opened.version, opened.head), start, end - start, opened.stale, waits)
-        if start == end and opened.head.size:  # only the entry was asked for: nothing is transferred
+        follows = FileFollows(
+            self._describer.entry(opened.version, opened.head), start, end - start, opened.stale, waits
+        )
+        if start == end and opened.head.size:  # the client wants only the metadata, so this is not a transfer
             await exchange.respond(follows)
             await exchange.finish()
             return
         key = opened.version.key
-        cancelled = f"retrieving {key!r} was cancelled"
+        cancelled = f"the download of {key!r} was cancelled"
         whole = request.end < 0 and end - start == opened.head.size
-        listed = whole or end - start > PART_BYTES
+        listed = whole or end - start > UNLISTED_RANGE_BYTES_MAX
         async with self._transfers.running(
             "retrieve", key, end - start, exchange, cancelled, listed=listed
         ) as transfer:
@@ -309,53 +318,58 @@ class RetrievingApi:
                 await exchange.respond(msgspec.structs.replace(follows, content=opened.head.inline[start:end]))
                 await exchange.finish()
                 transfer.moved(end - start)
-                self._moved(0, end - start)
+                self._count_bytes(0, end - start)
                 return
             await exchange.respond(follows)
-            lent = await target_of(exchange, self._transfers.lent) if waits else None
-            with closing(lent) if lent is not None else nullcontext(exchange) as target:
+            passed = await target_of(exchange, self._transfers.lent) if waits else None
+            with closing(passed) if passed is not None else nullcontext(exchange) as target:
                 async with aclosing(self._reader.stream(opened, start, end)) as parts:
                     async for part in parts:
                         await target.send(part)
                         transfer.moved(len(part))
                 await target.finish()
-        self._moved(0, end - start)
+        self._count_bytes(0, end - start)
 
     @answers(FindFiles)
     async def _find_files(self, exchange: Exchange, request: FindFiles) -> None:
         if not 0 < len(request.keys) <= FOUND_FILES_MAX:
-            raise InvalidInput(f"a request finds 1 to {FOUND_FILES_MAX} files")
+            raise InvalidInput(f"a request can look up 1 to {FOUND_FILES_MAX} files")
         found = await self._lookup.find_currents(request.keys)
-        files = [*map(self._found, found)]
+        files = [*map(self._found_file, found)]
         if request.size_max:
             files = await self._with_contents(files, found, request.size_max)
-        self._moved(0, sum(len(file.content) for file in files))
+        self._count_bytes(0, sum(len(file.content) for file in files))
         await exchange.respond(FilesFound(files, any(isinstance(one, OpenVersion) and one.stale for one in found)))
 
-    def _found(self, one: OpenVersion | DfsError) -> FoundFile:
+    def _found_file(self, one: OpenVersion | DfsError) -> FoundFile:
         if isinstance(one, DfsError):
             return FoundFile(code=one.code, text=str(one), facts=one.facts())
-        return FoundFile(self._facts.entry(one.version, one.head), one.head.inline or b"")
+        return FoundFile(self._describer.entry(one.version, one.head), one.head.inline or b"")
 
     async def _with_contents(
         self, files: list[FoundFile], found: Sequence[OpenVersion | DfsError], size_max: int
     ) -> list[FoundFile]:
-        """The same with the contents of those that have chunks, but at most `size_max` bytes.
+        """Return `files` with the content added to each file that is stored in chunks and has at most `size_max` bytes.
 
-        Many wait for this answer. If one content is not at hand, none comes, and clients retrieve them one by one.
+        Many callers wait for this one response. So if any content is slow to arrive, none is added, and the client
+        downloads the files individually.
         """
         wanted: list[OpenVersion | None] = []
-        room = MESSAGE_BYTES_MAX // 2  # the rest is for the entries
+        bytes_left = MESSAGE_BYTES_MAX // 2  # the rest is for the entries
         for one in found:
-            if isinstance(one, OpenVersion) and one.version.page_count == 1 and one.head.size <= min(size_max, room):
+            if (
+                isinstance(one, OpenVersion)
+                and one.version.page_count == 1
+                and one.head.size <= min(size_max, bytes_left)
+            ):
                 wanted.append(one)
-                room -= one.head.size
+                bytes_left -= one.head.size
             else:
                 wanted.append(None)
         if not any(wanted):
             return files
         with suppress(TimeoutError):
-            async with asyncio.timeout(AT_HAND_S), read_together(self._reader, wanted) as contents:
+            async with asyncio.timeout(PREFETCH_TIMEOUT_S), read_together(self._reader, wanted) as contents:
                 return [
                     file if whole is None else msgspec.structs.replace(file, content=b"".join(whole.content))
                     for file, whole in zip(files, contents, strict=True)
@@ -365,30 +379,30 @@ class RetrievingApi:
     @answers(RetrieveFiles)
     async def _retrieve_files(self, exchange: Exchange, request: RetrieveFiles) -> None:
         if not 0 < len(request.files) <= SMALL_FILES_MAX:
-            raise InvalidInput(f"a request retrieves 1 to {SMALL_FILES_MAX} files")
+            raise InvalidInput(f"a request can retrieve 1 to {SMALL_FILES_MAX} files")
         if not 0 <= request.size_max <= GROUP_BYTES_MAX:
-            raise InvalidInput(f"a request retrieves at most {GROUP_BYTES_MAX} bytes, not {request.size_max}")
+            raise InvalidInput(f"a request can retrieve at most {GROUP_BYTES_MAX} bytes, not {request.size_max}")
         key = _folder_of([file.key for file in request.files])
         files = [(file.key, file.version) for file in request.files]
         size_max = request.size_max or len(files) * INLINE_BYTES_MAX
         async with (
-            self._transfers.running("retrieve", key, -1, exchange, "retrieving was cancelled") as transfer,
+            self._transfers.running("retrieve", key, -1, exchange, "the download was cancelled") as transfer,
             retrieved_together(self._reader, files, size_max) as found,
         ):
             size = sum(one.head.size for one in found if one is not None)
             if request.size_max:
-                answers = [_described(one) for one in found]
+                answers = [_small_content(one) for one in found]
                 await exchange.respond(FilesRetrieved(answers, [0 if one is None else one.head.size for one in found]))
                 parts = [part for one in found if one is not None for part in one.content]
                 await exchange.send(await asyncio.to_thread(b"".join, parts), last=True)
             else:
-                await exchange.respond(FilesRetrieved([_described(one, inline=True) for one in found]))
+                await exchange.respond(FilesRetrieved([_small_content(one, inline=True) for one in found]))
             transfer.moved(size)
-        self._moved(0, size)
+        self._count_bytes(0, size)
 
 
 class FilesApi(RetrievingApi):
-    """All handlers for a client's files on a full node."""
+    """Handles clients' uploads on a full node, in addition to the downloads of its base class."""
 
     def __init__(
         self,
@@ -404,17 +418,17 @@ class FilesApi(RetrievingApi):
         promises: SpaceReservations,
         locking: ObjectLockApi,
     ) -> None:
-        """`moved(stored, retrieved)` counts bytes."""
+        """`count_bytes(uploaded, downloaded)` updates the node's byte counters."""
         super().__init__(reader=reader, lookup=lookup, facts=facts, transfers=transfers, moved=moved)
-        self._promises, self._locking = promises, locking
+        self._reservations, self._object_lock = promises, locking
         self._consensus, self._token, self._writer, self._levels = context.consensus, context.token, writer, levels
-        self._collector, self._buffers = UploadBatcher(writer), Buffers()
-        self._described: dict[bytes, Attributes] = {}  # of stores under way, by their ids
+        self._batcher, self._buffers = UploadBatcher(writer), Buffers()
+        self._attributes: dict[bytes, Attributes] = {}  # the attributes of uploads in progress, by upload id
 
     @answers(StoreFile)
     async def _store_file(self, exchange: Exchange, request: StoreFile) -> None:
         if not (0 if request.lent else -1) <= request.size <= FILE_BYTES_MAX:
-            raise InvalidInput(f"a file has 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length")
+            raise InvalidInput(f"the size must be 0 to {FILE_BYTES_MAX} bytes, or -1 for a stream of unknown length")
         if not 0 <= request.min_copies <= COPIES_MAX:
             raise InvalidInput(f"--min-copies must be between 1 and {COPIES_MAX}")
         if not request.lent:
@@ -426,10 +440,10 @@ class FilesApi(RetrievingApi):
     @answers(StoreFileWith)
     async def _store_file_with(self, exchange: Exchange, request: StoreFileWith) -> None:
         try:
-            await self._describe(request.id, request.attributes)
+            await self._set_attributes(request.id, request.attributes)
             await self._store_file(exchange, request)
         finally:
-            self._described.pop(request.id, None)
+            self._attributes.pop(request.id, None)
 
     async def _store(
         self, exchange: Exchange, request: StoreFile, source: ByteSource, confirm: Confirm | None = None
@@ -444,27 +458,27 @@ class FilesApi(RetrievingApi):
             confirm=confirm,
         )
         if isinstance(request, StoreFileWith):
-            store = replace(store, expects=request.expects, attributes=lambda: self._described[request.id])
-        cancelled = f"storing {store.key!r} was cancelled; nothing was stored"
+            store = replace(store, expects=request.expects, attributes=lambda: self._attributes[request.id])
+        cancelled = f"the upload of {store.key!r} was cancelled; nothing was stored"
         async with self._transfers.running("store", store.key, store.size, exchange, cancelled) as transfer:
             copies = await self._writer.chunks.wanted.for_keys([store.key])
             needed = self._writer.needed(store, copies)
-            with self._promises.of_store(source, store.size, needed, copies) as promised:
-                stored = await self._collector.store(store, promised, promised.following(transfer.moved))
+            with self._reservations.of_store(source, store.size, needed, copies) as reserved:
+                stored = await self._batcher.store(store, reserved, reserved.following(transfer.moved))
                 if not store.attributes():
-                    await self._locking.lock_new(stored)
-        self._moved(stored.size, 0)
+                    await self._object_lock.lock_new(stored)
+        self._count_bytes(stored.size, 0)
         await exchange.respond(stored)
 
     @answers(DescribeStore)
     async def _describe_store(self, exchange: Exchange, request: DescribeStore) -> None:
-        if request.id not in self._described:
-            raise NotFound("no store that takes attributes is under way with this id")
-        await self._describe(request.id, request.attributes)
+        if request.id not in self._attributes:
+            raise NotFound("no upload with this id is in progress and accepts attributes")
+        await self._set_attributes(request.id, request.attributes)
         await exchange.respond(Done())
 
-    async def _describe(self, store_id: bytes, given: dict[str, str]) -> None:
-        self._described[store_id] = attributes_of(given)  # before any wait: later ones replace it
+    async def _set_attributes(self, upload_id: bytes, given: dict[str, str]) -> None:
+        self._attributes[upload_id] = attributes_of(given)  # before any await, so that the last request wins
         if given:
             await self._levels.reach(SERVES_OBJECTS)
 
@@ -473,30 +487,30 @@ class FilesApi(RetrievingApi):
         contents = [memoryview(file.content) for file in request.files]
         sizes = request.sizes or [len(content) for content in contents]
         if not 0 < len(request.files) == len(sizes) <= SMALL_FILES_MAX:
-            raise InvalidInput(f"a request stores 1 to {SMALL_FILES_MAX} files, each with its size")
+            raise InvalidInput(f"a request can store 1 to {SMALL_FILES_MAX} files, each with its size")
         size = sum(sizes)
         if min(sizes) < 0 or size > GROUP_BYTES_MAX:
-            raise InvalidInput(f"a request stores at most {GROUP_BYTES_MAX} bytes, not {size}")
+            raise InvalidInput(f"a request can store at most {GROUP_BYTES_MAX} bytes, not {size}")
         if not request.sizes:
-            await exchange.respond(await self._store_group(exchange, request.files, sizes, contents))
+            await exchange.respond(await self._store_batch(exchange, request.files, sizes, contents))
             return
         with self._buffers.lent(size) as data:
             if await exchange.read_into(data) != size:
                 raise FileChanged("the client sent fewer bytes than it had announced; nothing was stored")
             contents = [data[end - length :] for length, end in zip(sizes, accumulate(sizes), strict=True)]
-            stored = await self._store_group(exchange, request.files, sizes, contents)
+            stored = await self._store_batch(exchange, request.files, sizes, contents)
         await exchange.respond(stored)
 
-    async def _store_group(
+    async def _store_batch(
         self, exchange: Exchange, files: Sequence[SmallFile], sizes: Sequence[int], contents: Sequence[memoryview]
     ) -> FilesStored:
-        """All files of a request are shown as one transfer, under the name of their folder."""
-        results = [*map(_requested, files, sizes)]
+        """Store a batch of small files. The batch is listed as one transfer, named after the files' common folder."""
+        results = [*map(_store_request, files, sizes)]
         if any(file.attributes for file in files):
             await self._levels.reach(SERVES_OBJECTS)
         size = sum(sizes)
         key = _folder_of([file.key for file in files])
-        async with self._transfers.running("store", key, size, exchange, "storing was cancelled") as transfer:
+        async with self._transfers.running("store", key, size, exchange, "the upload was cancelled") as transfer:
             chunks = [part[:length] for part, length in zip(contents, sizes, strict=True) if length > INLINE_BYTES_MAX]
             copies = await self._writer.chunks.wanted.for_keys([file.key for file in files]) if chunks else 0
             valid = [
@@ -504,9 +518,9 @@ class FilesApi(RetrievingApi):
                 for one, content in zip(results, contents, strict=True)
                 if isinstance(one, StoreRequest)
             ]
-            async with self._promises.of_group(chunks, self._writer.needed(copies=copies), copies):
+            async with self._reservations.of_group(chunks, self._writer.needed(copies=copies), copies):
                 results_of_valid = await self._store_valid(valid) if valid else ()
-            await self._locking.lock_new(
+            await self._object_lock.lock_new(
                 *(
                     result
                     for file, result in zip(valid, results_of_valid, strict=True)
@@ -514,17 +528,21 @@ class FilesApi(RetrievingApi):
                 )
             )
             stored = iter(results_of_valid)
-        self._moved(size, 0)
+        self._count_bytes(size, 0)
         outcomes = [_outcome(next(stored) if isinstance(one, StoreRequest) else one) for one in results]
         return FilesStored(outcomes, self._writer.log_copies)
 
     async def _store_valid(self, files: Sequence[NewFile]) -> Sequence[FileStored | DfsError]:
-        """As `store_together`. A lone file with chunks joins those that others store at the same time."""
-        # Memory that was lent is given back when the client leaves, but the others' files are still being stored.
+        """Store validated files as one batch, and return the result or the error of each.
+
+        A single file that needs chunks is instead batched with the concurrent uploads of other clients.
+        """
+        # A pooled (writable) buffer must not join a shared batch: it is reused when its client disconnects, while the
+        # batch is still being written.
         if len(files) != 1 or files[0].request.size <= INLINE_BYTES_MAX or not files[0].memory.readonly:
             return await store_together(self._writer, files)
         try:
-            return [await self._collector.store_whole(files[0])]
+            return [await self._batcher.store_whole(files[0])]
         except (NoMajority, NotEnoughCopies, OutcomeUnknown):
             raise
         except DfsError as error:
@@ -537,7 +555,7 @@ class FilesApi(RetrievingApi):
         await exchange.respond(StoreSettled(stored=not outcome.reason, version=outcome.version))
 
 
-def _requested(file: SmallFile, size: int) -> StoreRequest | InvalidInput:
+def _store_request(file: SmallFile, size: int) -> StoreRequest | InvalidInput:
     try:
         attributes = attributes_of(file.attributes)
         return StoreRequest(
@@ -560,14 +578,18 @@ def _outcome(result: FileStored | DfsError) -> SmallFileOutcome:
     return SmallFileOutcome(result.version, result.hash, "", "", {}, *counts)
 
 
-def _described(one: Whole | None, *, inline: bool = False) -> SmallContent:
+def _small_content(one: Whole | None, *, inline: bool = False) -> SmallContent:
     if one is None:
         return SmallContent()
     return SmallContent(b"".join(one.content) if inline else b"", one.head.content_hash.hex(), known=True)
 
 
 def _folder_of(keys: list[str]) -> str:
-    """The only key, or the deepest folder that contains all keys, with a slash; empty if there is none."""
+    """Return the deepest folder that contains all `keys`, with a trailing slash, or the key itself if there is only
+    one.
+
+    Returns "/" if the keys have no folder in common.
+    """
     if len(keys) == 1:
         return keys[0]
     first, last = min(keys), max(keys)

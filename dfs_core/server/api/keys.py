@@ -1,4 +1,4 @@
-"""Listing, finding, removing and copying keys and their versions for clients."""
+"""Handlers for clients' requests to list, look up, remove, copy and move keys and their versions."""
 
 from __future__ import annotations
 
@@ -64,28 +64,28 @@ from dfs_core.server.api.dispatch import answers
 from dfs_core.store.blocking_io import InlineRunner
 from dfs_core.transport.exchange import Exchange
 
-COUNTED_CHUNKS_MAX = 20_000  # per listing; with more, copies are shown as unknown (-1), so that listings stay fast
+COUNTED_CHUNKS_MAX = 20_000  # per listing; beyond this, copies are shown as unknown (-1) to keep listings fast
 
-CHUNKS_LISTED_MAX = 4096  # of one file that are listed with their holders: fits into one message
+CHUNKS_LISTED_MAX = 4096  # the most chunks of one file that are listed with their holders; fits in one message
 
 HISTORY_MAX = 100
 
-PAGES_AT_ONCE = 16
+PAGES_PER_READ = 16
 
 UNKNOWN = -1
 
-REPEATED_S = 600  # clients repeat a request without an answer for minutes at most
+RETRY_WINDOW_S = 600  # a client retries an unanswered request for a few minutes at most
 
 
 class Progress(Protocol):
-    """The part of `Consensus` that readers use."""
+    """The methods of `Consensus` that a reader needs in order to catch up with the log."""
 
     async def catch_up(self, *, leader_wait_s: float = ...) -> bool: ...
     def no_majority(self) -> DfsError: ...
 
 
 class Holders(Protocol):
-    """The part of `Chunks` that says who has a chunk."""
+    """The methods of `ChunkManager` that find out which nodes hold a chunk."""
 
     def reachable(self) -> frozenset[NodeId]: ...
     async def held_by(
@@ -94,7 +94,7 @@ class Holders(Protocol):
 
 
 class KeyFacts:
-    """What clients are shown about keys: catalog entries, and which nodes hold the chunks."""
+    """Builds the descriptions of keys that clients receive: catalog entries, and which nodes hold the chunks."""
 
     def __init__(
         self,
@@ -104,14 +104,15 @@ class KeyFacts:
         members: MemberList,
         full_nodes_up: Callable[[], int],
     ) -> None:
-        """`full_nodes_up` counts the reachable full nodes. Each has a copy of every file that is kept in the
-        catalog.
+        """`full_nodes_up()` returns the number of reachable full nodes.
+
+        That is the number of copies of a small file that is stored inline in the catalog.
         """
         self._catalog, self._chunks, self._members = catalog, chunks, members
         self._full_nodes_up = full_nodes_up
 
     def entry(self, version: Version, head: Head | None = None) -> KeyEntry:
-        """A version as listings show it. With its opened `head`, the file's hash is included."""
+        """Return the listing entry for a version. Its hash and attributes are included only if `head` is given."""
         return KeyEntry(
             key=version.key,
             version=version.number,
@@ -129,13 +130,16 @@ class KeyFacts:
         )
 
     async def with_copies(self, versions: Sequence[Version], entries: Sequence[KeyEntry]) -> list[KeyEntry]:
-        """The entries with the number of copies of each version's least replicated chunk. Asks every node."""
+        """Return `entries` with `copies` set to the number of copies of each version's least replicated chunk.
+
+        This queries every reachable node.
+        """
         addresses: dict[bytes, list[Address]] = {}
-        room = COUNTED_CHUNKS_MAX
+        chunks_left = COUNTED_CHUNKS_MAX
         for version in versions:
-            if version.chunks <= room:
+            if version.chunks <= chunks_left:
                 addresses[version.version_id] = await self.addresses(version)
-                room -= version.chunks
+                chunks_left -= version.chunks
         counts = await self._count({address for part in addresses.values() for address in part})
         inline = self._full_nodes_up()
         counted = []
@@ -146,10 +150,10 @@ class KeyFacts:
         return counted
 
     async def addresses(self, version: Version) -> list[Address]:
-        """The addresses of its chunks, in order and with repetitions."""
+        """Return the addresses of a version's chunks, in file order and including duplicates."""
         found: list[Address] = []
-        for first in range(1, version.page_count + 1, PAGES_AT_ONCE):
-            pages = await asyncio.to_thread(self._catalog.pages, version.version_id, first, PAGES_AT_ONCE)
+        for first in range(1, version.page_count + 1, PAGES_PER_READ):
+            pages = await asyncio.to_thread(self._catalog.pages, version.version_id, first, PAGES_PER_READ)
             found.extend(Address(raw) for page in pages for raw in split_addresses(page.addresses))
         return found
 
@@ -157,7 +161,7 @@ class KeyFacts:
         if not addresses:
             return {}
         nodes = {member.node for member in self._members.layout.members if member.stores_chunks and member.listed}
-        # `as_of` 0: the answer is only displayed, no decision depends on it.
+        # `as_of` is 0 because the result is only displayed, and no decision depends on it.
         return await self._chunks.held_by(sorted(addresses), nodes & self._chunks.reachable(), 0)
 
     async def _count(self, addresses: set[Address]) -> Counter[Address]:
@@ -165,9 +169,9 @@ class KeyFacts:
         return Counter(address for part in held.values() for address in part)
 
     async def detail(self, opened: OpenVersion, *, chunk_list: bool) -> KeyDetail:
-        """Everything about one version: which nodes hold it, where it belongs, the history of its key.
+        """Describe one version in full: the nodes that hold its chunks, those that should, and the history of its key.
 
-        InvalidInput: it has too many chunks to list them.
+        Raises InvalidInput if `chunk_list` is set and the version has too many chunks to list.
         """
         version, head = opened.version, opened.head
         if chunk_list and version.chunks > CHUNKS_LISTED_MAX:
@@ -204,15 +208,20 @@ class KeyFacts:
 
 
 class Lookup:
-    """Finds versions after catching up with the log, so that users see each other's writes. Without a leader, answers
-    are marked as stale.
+    """Looks up file versions after catching up with the log, so that clients see each other's writes.
+
+    If there is no leader, results come from this node's catalog as it is and are marked as stale.
     """
 
     def __init__(self, log: Progress, reader: FileReader) -> None:
         self._log, self._reader = log, reader
 
     async def find(self, key: str, content_hash: str = "", version: int = 0) -> OpenVersion:
-        """Find a version by content hash, or by key and version (0: current). NotFound, InvalidInput."""
+        """Find a version by `content_hash` if that is given, otherwise by `key` and `version` (0 means the current
+        one).
+
+        Raises NotFound if there is no such version, and InvalidInput if the key or the hash is malformed.
+        """
         stale = not await self._log.catch_up()
         if content_hash:
             try:
@@ -220,33 +229,44 @@ class Lookup:
             except ValueError:
                 digest = b""
             if len(digest) != 32:
-                raise InvalidInput("a content hash is written as b3: and 64 hex digits")
+                raise InvalidInput("a content hash must be 'b3:' followed by 64 hex digits")
             return await self._reader.find_content(digest, stale=stale)
         return await self._find(key, version, stale=stale)
 
     def head_of(self, version: Version) -> Head:
-        """The decrypted head of a version from a listing. IntegrityError. Blocks only for computing."""
+        """Decrypt and return the head (metadata) of a version from a listing. Does no I/O.
+
+        Raises IntegrityError if the head is damaged.
+        """
         return self._reader.head_of(version)
 
     async def find_for_change(self, key: str, version: int = 0) -> OpenVersion:
-        """As `find`, for a change that depends on the result: never stale. NoMajority: no leader confirms it."""
-        if version:  # an old version never changes
+        """Find a version like `find`, but never return a stale result, because a write depends on it.
+
+        Raises NoMajority if no leader confirms that this node is up to date.
+        """
+        if version:  # a numbered version never changes
             return await self.find(key, version=version)
         await catch_up_or_fail(self._log)
         return await self._find(key, 0, stale=False)
 
     async def find_all(self, wanted: Sequence[tuple[str, int]]) -> list[OpenVersion]:
-        """As `find_for_change`, for many keys and versions."""
+        """Find the version for each (key, version number) pair, after catching up with the log once.
+
+        Results are never stale. Raises NoMajority if no leader confirms that this node is up to date.
+        """
         await catch_up_or_fail(self._log)
         return [await self._find(key, version, stale=False) for key, version in wanted]
 
     async def find_currents(self, keys: Sequence[str]) -> list[OpenVersion | DfsError]:
-        """As `find`, for the current versions of many keys."""
+        """Find the current version of each key. For a key that fails, the list contains the error instead."""
         stale = not await self._log.catch_up()
         versions = await self._reader.currents(keys)
-        return [await self._opened(key, version, stale=stale) for key, version in zip(keys, versions, strict=True)]
+        return [
+            await self._open_or_error(key, version, stale=stale) for key, version in zip(keys, versions, strict=True)
+        ]
 
-    async def _opened(self, key: str, version: Version | None, *, stale: bool) -> OpenVersion | DfsError:
+    async def _open_or_error(self, key: str, version: Version | None, *, stale: bool) -> OpenVersion | DfsError:
         try:
             if version is None:
                 return await self._find(key, 0, stale=stale)
@@ -255,7 +275,7 @@ class Lookup:
             return error
 
     async def _find(self, key: str, version: int, *, stale: bool) -> OpenVersion:
-        """Find the key as given, else in the other Unicode normal form."""
+        """Find a version under `key` as it is spelled, or failing that under its other Unicode normal form."""
         first, *others = spellings(check_key(key))
         try:
             return await self._reader.find(first, version, stale=stale)
@@ -266,27 +286,27 @@ class Lookup:
             raise
 
 
-_QUESTIONS_S = (1.0, 1.0, 2.0, 4.0)  # how long each question for the leader's index waits; together COMMIT_TIMEOUT_S
+_ATTEMPT_TIMEOUTS_S = (1.0, 1.0, 2.0, 4.0)  # one for each ReadIndex attempt; they add up to COMMIT_TIMEOUT_S
 
 
 async def catch_up_patiently(log: Progress) -> bool:
-    """Catch up with the log, and wait for a leader as long as a change may take. False: there is none.
+    """Catch up with the log, waiting for a leader for up to the commit timeout. Returns False if none responds.
 
-    A leader that has lost its power or network never answers. So the others are asked again, and each time with more
-    patience, since a leader may also be far.
+    A leader that has lost power or its network never responds, so the request is retried. The timeout grows with each
+    attempt, because the leader may merely have a high latency.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(COMMIT_TIMEOUT_S):
-            for question_s in _QUESTIONS_S:
-                if await log.catch_up(leader_wait_s=question_s):
+            for timeout_s in _ATTEMPT_TIMEOUTS_S:
+                if await log.catch_up(leader_wait_s=timeout_s):
                     return True
     return False
 
 
 async def catch_up_or_fail(log: Progress) -> None:
-    """Catch up with the log before a change, and wait as long as a change may take.
+    """Catch up with the log before a write, waiting for a leader for up to the commit timeout.
 
-    NoMajority: no leader confirmed how far to read, so this node's catalog may be stale.
+    Raises NoMajority if no leader confirms the commit index, in which case this node's catalog may be stale.
     """
     if not await catch_up_patiently(log):
         raise log.no_majority()
@@ -296,23 +316,25 @@ PAGE_BYTES_MAX = MESSAGE_BYTES_MAX // 2
 
 PAGE_CHARACTERS_MAX = PAGE_BYTES_MAX // 4  # a character has at most four bytes in UTF-8
 
-_BEHIND_UPLOADS = UPLOADS + chr(sys.maxunicode)
-_FEW = 8  # entries that are read faster than handed over to a thread: programs ask whether a folder has any
-ENTRY_BYTES = 512  # of an entry in a message, without its key
+_AFTER_MULTIPART_KEYS = UPLOADS + chr(sys.maxunicode)
+# Listings with at most this many entries are faster to run inline than in a thread. Programs use them to check whether
+# a folder is empty.
+_INLINE_LIMIT = 8
+ENTRY_BYTES = 512  # the size of an entry in a message, without its key
 
-# Heads by version id, without the content of small files, with their encrypted size. Versions never change, and reading
-# and decrypting them is most of the work of a listing.
-Opened = dict[bytes, tuple[Head, int]]
-OPENED_KEPT, OPENED_BYTES = 8192, 512  # about as many, of at most this size: 8 MiB
+# A cache of decrypted heads, by version id, each with its encrypted size. The content of inline files is left out.
+# Versions never change, and reading and decrypting heads is most of the work of a listing.
+HeadCache = dict[bytes, tuple[Head, int]]
+CACHED_HEADS_MAX, CACHED_HEAD_BYTES_MAX = 8192, 512  # the cache's approximate limit, and the largest head in it: 8 MiB
 
 
 class KeyListings:
-    """Handlers that list keys. Every listing first catches up with the log."""
+    """Handles clients' requests to list and search keys. Every listing first catches up with the log."""
 
     def __init__(self, *, log: Progress, catalog: CatalogReader, lookup: Lookup, facts: KeyFacts) -> None:
-        self._log, self._catalog, self._lookup, self._facts = log, catalog, lookup, facts
-        self._short = InlineRunner()
-        self._opened: Opened = {}
+        self._log, self._catalog, self._lookup, self._describer = log, catalog, lookup, facts
+        self._inline = InlineRunner()
+        self._heads: HeadCache = {}
 
     @answers(ListKeys)
     async def _list_keys(self, exchange: Exchange, request: ListKeys) -> None:
@@ -322,40 +344,41 @@ class KeyListings:
             names, after = await asyncio.to_thread(self._names, request)
             await exchange.respond(KeyPage([], after, stale, names))
             return
-        hashes, opened = request.hashes and not request.removed, self._opened_lately()
-        question = partial(self._catalog.list, heads=hashes, known=opened, removed=request.removed, at_ms=request.at_ms)
-        prefix = await asyncio.to_thread(known_spelling, request.prefix, lambda one: question(one, "", 1))
-        found = await asyncio.to_thread(_shown, partial(question, prefix), request.after, request.limit, prefix)
-        versions, more = _page_of(found, request.limit, opened)
+        hashes, heads = request.hashes and not request.removed, self._head_cache()
+        query = partial(self._catalog.list, heads=hashes, known=heads, removed=request.removed, at_ms=request.at_ms)
+        prefix = await asyncio.to_thread(known_spelling, request.prefix, lambda one: query(one, "", 1))
+        found = await asyncio.to_thread(_visible_page, partial(query, prefix), request.after, request.limit, prefix)
+        versions, more = _page_of(found, request.limit, heads)
         entries = (
-            await asyncio.to_thread(self._with_hashes, versions, opened)
+            await asyncio.to_thread(self._with_hashes, versions, heads)
             if hashes
-            else [*map(self._facts.entry, versions)]
+            else [*map(self._describer.entry, versions)]
         )
         if request.copies and not request.removed:
-            entries = await self._facts.with_copies(versions, entries)
+            entries = await self._describer.with_copies(versions, entries)
         await exchange.respond(KeyPage(entries, versions[-1].key if more else "", stale))
 
     @answers(ListLevel)
     async def _list_level(self, exchange: Exchange, request: ListLevel) -> None:
         _check_limit(request.limit)
         stale = not await self._log.catch_up()
-        few = request.limit <= _FEW and not (request.removed or request.at_ms)  # which read versions that do not count
-        run = self._short.run if few else asyncio.to_thread
-        await exchange.respond(await run(self._level, request, stale))
+        # Listings of removed keys or of the past also scan versions that they do not return.
+        few = request.limit <= _INLINE_LIMIT and not (request.removed or request.at_ms)
+        run = self._inline.run if few else asyncio.to_thread
+        await exchange.respond(await run(self._list_with_delimiter, request, stale))
 
-    def _level(self, request: ListLevel, stale: bool) -> LevelPage:
-        hashes, opened = request.hashes and not request.removed, self._opened_lately()
-        question = partial(
+    def _list_with_delimiter(self, request: ListLevel, stale: bool) -> LevelPage:
+        hashes, heads = request.hashes and not request.removed, self._head_cache()
+        query = partial(
             self._catalog.one_level,
             delimiter=request.delimiter,
             heads=hashes,
-            known=opened,
+            known=heads,
             removed=request.removed,
             at_ms=request.at_ms,
         )
-        prefix = known_spelling(request.prefix, lambda one: question(one, "", 1))
-        found = _shown(partial(question, prefix), request.after, request.limit, prefix)
+        prefix = known_spelling(request.prefix, lambda one: query(one, "", 1))
+        found = _visible_page(partial(query, prefix), request.after, request.limit, prefix)
         entries: list[KeyEntry] = []
         folders: list[str] = []
         last, size = "", 0
@@ -365,8 +388,8 @@ class KeyListings:
             if isinstance(one, str):
                 entry = None
             else:
-                entry = self._with_hash(one, opened) if hashes else self._facts.entry(one)
-                size += _head_bytes(one, opened)
+                entry = self._with_hash(one, heads) if hashes else self._describer.entry(one)
+                size += _head_bytes(one, heads)
             if size > PAGE_BYTES_MAX:
                 break
             last = name
@@ -380,42 +403,46 @@ class KeyListings:
         return LevelPage(entries, folders, last, stale, above)
 
     def _entries_above(self, key: str, prefix: str) -> list[KeyEntry]:
-        """The entries of the folders around a key, as far as they begin with `prefix`."""
+        """Return the folder entries of all ancestors of `key` that begin with `prefix`."""
         entries = [f"{key[: end + 1]}{FOLDER_PART}" for end, character in enumerate(key) if character == "/"]
         found = self._catalog.currents([entry for entry in entries if entry.startswith(prefix)])
         return [self._with_hash(version, {}) for version in found if version is not None]
 
     def _names(self, request: ListKeys) -> tuple[str, str]:
-        """As many keys as fit into one message, as one text, and the key to continue after."""
+        """Return as many keys as fit in one message, joined by NUL, and the key to continue after (empty at the
+        end).
+        """
         names = partial(self._catalog.names, at_ms=request.at_ms)
         prefix = known_spelling(request.prefix, lambda one: names(one, "", 1))
-        found = _shown(partial(names, prefix), request.after, request.limit, prefix)
+        found = _visible_page(partial(names, prefix), request.after, request.limit, prefix)
         more = len(found) == request.limit
         while len(text := "\0".join(found)) > PAGE_CHARACTERS_MAX:
             found, more = found[: len(found) // 2], True
         return text, found[-1] if more else ""
 
-    def _opened_lately(self) -> Opened:
-        """Heads that one listing may use and add to."""
-        if len(self._opened) > OPENED_KEPT:
-            self._opened = {}  # a listing that has the old ones goes on with them
-        return self._opened
+    def _head_cache(self) -> HeadCache:
+        """Return the cache of decrypted heads for a listing to read and add to. A full cache is replaced first."""
+        if len(self._heads) > CACHED_HEADS_MAX:
+            self._heads = {}  # listings in progress keep using the old cache
+        return self._heads
 
-    def _with_hashes(self, versions: Sequence[Version], opened: Opened) -> list[KeyEntry]:
-        return [self._with_hash(version, opened) for version in versions]
+    def _with_hashes(self, versions: Sequence[Version], heads: HeadCache) -> list[KeyEntry]:
+        return [self._with_hash(version, heads) for version in versions]
 
-    def _with_hash(self, version: Version, opened: Opened) -> KeyEntry:
-        """List a version whose head is damaged without its hash, and so a tombstone, which has none."""
-        head, _ = opened.get(version.version_id, (None, 0))
+    def _with_hash(self, version: Version, heads: HeadCache) -> KeyEntry:
+        """Return the listing entry for a version, with its content hash unless it is a tombstone or its head is
+        damaged.
+        """
+        head, _ = heads.get(version.version_id, (None, 0))
         if head is None and not version.removed:
             with contextlib.suppress(IntegrityError):
                 head = self._lookup.head_of(version)
                 size = len(version.head) - len(head.inline or b"")
                 if head.inline:
                     head = replace(head, inline=None)
-                if size <= OPENED_BYTES:
-                    opened[version.version_id] = head, size
-        return self._facts.entry(version, head)
+                if size <= CACHED_HEAD_BYTES_MAX:
+                    heads[version.version_id] = head, size
+        return self._describer.entry(version, head)
 
     @answers(SumFolders)
     async def _sum_folders(self, exchange: Exchange, request: SumFolders) -> None:
@@ -435,9 +462,9 @@ class KeyListings:
         await exchange.respond(await asyncio.to_thread(self._changes, request, stale))
 
     def _changes(self, request: ListChanges, stale: bool) -> ChangesListed:
-        question = partial(self._catalog.changes, from_ms=request.from_ms, to_ms=request.to_ms)
-        prefix = known_spelling(request.prefix, lambda one: question(one, "", 1))
-        found = question(prefix, request.after, request.limit)
+        query = partial(self._catalog.changes, from_ms=request.from_ms, to_ms=request.to_ms)
+        prefix = known_spelling(request.prefix, lambda one: query(one, "", 1))
+        found = query(prefix, request.after, request.limit)
         changes: list[KeyChange] = []
         last, size = "", 0
         for before, now in found:
@@ -454,12 +481,12 @@ class KeyListings:
     async def _find_keys(self, exchange: Exchange, request: FindKeys) -> None:
         _check_limit(request.limit)
         if not request.text:
-            raise InvalidInput("enter a text to search for; 'dfs-core ls' lists all keys")
+            raise InvalidInput("enter some text to search for; 'dfs-core ls' lists all keys")
         stale = not await self._log.catch_up()
-        question = partial(self._catalog.find, request.text, at_ms=request.at_ms)
-        found = await asyncio.to_thread(_shown, question, request.after, request.limit)
+        query = partial(self._catalog.find, request.text, at_ms=request.at_ms)
+        found = await asyncio.to_thread(_visible_page, query, request.after, request.limit)
         versions, more = _page_of(found, request.limit, {})
-        entries = [self._facts.entry(version) for version in versions]
+        entries = [self._describer.entry(version) for version in versions]
         await exchange.respond(KeyPage(entries, versions[-1].key if more else "", stale))
 
     @answers(GetHistory)
@@ -467,18 +494,18 @@ class KeyListings:
         _check_limit(request.limit)
         key = check_key(request.key)
         if request.before < 0:
-            raise InvalidInput("a version number is at least 1")
+            raise InvalidInput("a version number must be at least 1")
         stale = not await self._log.catch_up()
         key = await asyncio.to_thread(known_spelling, key, self._catalog.newest)
-        question = partial(self._catalog.history, heads=request.hashes)
-        found = await asyncio.to_thread(question, key, request.limit, request.before)
+        query = partial(self._catalog.history, heads=request.hashes)
+        found = await asyncio.to_thread(query, key, request.limit, request.before)
         if not found and not request.before:
             raise KeyNotFound(key)
         versions, more = _page_of(found, request.limit, {})
         entries = (
             await asyncio.to_thread(self._with_hashes, versions, {})
             if request.hashes
-            else [*map(self._facts.entry, versions)]
+            else [*map(self._describer.entry, versions)]
         )
         await exchange.respond(VersionPage(entries, versions[-1].number if more else 0, stale))
 
@@ -486,16 +513,16 @@ class KeyListings:
     async def _stat_key(self, exchange: Exchange, request: StatKey) -> None:
         opened = await self._lookup.find(request.key, version=request.version)
         if not request.holders:
-            entry = self._facts.entry(opened.version, opened.head)
+            entry = self._describer.entry(opened.version, opened.head)
             await exchange.respond(
                 KeyDetail(entry, {}, {}, [], [], opened.stale, [part.size for part in opened.head.parts])
             )
             return
-        await exchange.respond(await self._facts.detail(opened, chunk_list=request.chunk_list))
+        await exchange.respond(await self._describer.detail(opened, chunk_list=request.chunk_list))
 
 
 class KeysApi(KeyListings):
-    """All handlers for a client's keys on a full node."""
+    """Handles clients' requests to remove, copy and move keys on a full node, in addition to the listings."""
 
     def __init__(
         self,
@@ -507,7 +534,7 @@ class KeysApi(KeyListings):
         facts: KeyFacts,
         lock_new: Callable[[FileStored], Awaitable[None]],
     ) -> None:
-        """`lock_new` locks a new version as its bucket says."""
+        """`lock_new(stored)` applies the bucket's default Object Lock retention to a new version."""
         super().__init__(log=context.consensus, catalog=context.catalog, lookup=lookup, facts=facts)
         self._copier, self._remover, self._token = copier, remover, context.token
         self._lock_new = lock_new
@@ -516,7 +543,7 @@ class KeysApi(KeyListings):
     async def _remove_keys(self, exchange: Exchange, request: RemoveKeys) -> None:
         keys = [check_key(key.rstrip("/") if request.prefix else key) for key in request.keys]
         if request.prefix:
-            await catch_up_or_fail(self._log)  # otherwise files stored a moment ago would stay, without a warning
+            await catch_up_or_fail(self._log)  # otherwise files that were just stored would silently be missed
             found: list[str] = []
             missing: list[str] = []
             for key in keys:
@@ -530,36 +557,41 @@ class KeysApi(KeyListings):
         await exchange.respond(KeysRemoved(removed, missing + absent))
 
     async def _below(self, folder: str, *, purge: bool) -> list[str]:
-        """As `_to_remove`, for all keys in a folder. What is purged cannot be restored: then any history counts."""
-        young_ms = 0 if purge else self._young_ms()
+        """Return the keys to remove in `folder`, choosing the folder's Unicode normal form as `_to_remove` does.
+
+        A purge cannot be undone, so with `purge` a spelling that has any history at all is taken literally.
+        """
+        cutoff_ms = 0 if purge else self._retry_cutoff_ms()
 
         def is_known(one: str) -> bool:
-            return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.changed_ms(f"{one}/") >= young_ms
+            return bool(self._catalog.names(f"{one}/", "", 1)) or self._catalog.changed_ms(f"{one}/") >= cutoff_ms
 
         return await self._remover.below(await asyncio.to_thread(known_spelling, folder, is_known), purge=purge)
 
     async def _to_remove(self, key: str) -> str:
-        """The normal form that the store has. A key that was removed within REPEATED_S means itself: if a client
-        repeats the removal, because it got no answer, this must not remove another file.
+        """Return the key to remove: `key` in the Unicode normal form in which the cluster has it.
+
+        A key that was removed within the last RETRY_WINDOW_S is taken literally. Otherwise a client that retries a
+        removal after a lost response would remove a second file, the one with the other normal form.
         """
         if len(spellings(key)) == 1:
             return key
         await self._log.catch_up()
-        return await asyncio.to_thread(self._known, key)
+        return await asyncio.to_thread(self._normal_form, key)
 
-    def _known(self, key: str) -> str:
-        young_ms = self._young_ms()
+    def _normal_form(self, key: str) -> str:
+        cutoff_ms = self._retry_cutoff_ms()
 
         def is_known(one: str) -> bool:
             found = self._catalog.newest(one)
-            return found is not None and (not found.removed or found.log_ms >= young_ms)
+            return found is not None and (not found.removed or found.log_ms >= cutoff_ms)
 
         return known_spelling(key, is_known)
 
-    def _young_ms(self) -> int:
-        """Since when, in log time, a removal may be repeated."""
+    def _retry_cutoff_ms(self) -> int:
+        """Return the log time after which a removal is recent enough that its client may still retry it."""
         cluster = self._catalog.cluster()
-        return max(cluster.log_ms - 1000 * REPEATED_S, 0) if cluster else 0
+        return max(cluster.log_ms - 1000 * RETRY_WINDOW_S, 0) if cluster else 0
 
     @answers(CopyKey)
     async def _copy_key(self, exchange: Exchange, request: CopyKey) -> None:
@@ -577,28 +609,29 @@ class KeysApi(KeyListings):
         await exchange.respond(stored)
 
 
-Listed = TypeVar("Listed", bound=Version | str)
+Item = TypeVar("Item", bound=Version | str)
 
 
 def _check_limit(limit: int) -> None:
     if not 1 <= limit <= LIST_PAGE_MAX:
-        raise InvalidInput(f"a page has 1 to {LIST_PAGE_MAX} entries")
+        raise InvalidInput(f"a page must have 1 to {LIST_PAGE_MAX} entries")
 
 
-def _shown(
-    question: Callable[[str, int], Sequence[Listed]], after: str, limit: int, prefix: str = ""
-) -> Sequence[Listed]:
-    """Ask for the page after `after`, without parts of uploads unless the prefix names them.
+def _visible_page(
+    query: Callable[[str, int], Sequence[Item]], after: str, limit: int, prefix: str = ""
+) -> Sequence[Item]:
+    """Run `query` for the page after the key `after`, leaving out the hidden parts of multipart uploads.
 
-    They follow each other in every list, so the page goes on behind them and is only empty at the end.
+    They are included only if `prefix` itself is hidden. The hidden keys are adjacent in sort order, so the page
+    continues after them, and it is empty only at the end of the listing.
     """
-    found = question(after, limit)
+    found = query(after, limit)
     if is_hidden(prefix):
         return found
     for at, one in enumerate(found):
         if is_hidden(_name(one)):
-            behind = (one for one in question(_BEHIND_UPLOADS, limit - at) if not is_hidden(_name(one)))
-            return [*found[:at], *behind]
+            following = (one for one in query(_AFTER_MULTIPART_KEYS, limit - at) if not is_hidden(_name(one)))
+            return [*found[:at], *following]
     return found
 
 
@@ -606,21 +639,21 @@ def _name(listed: Version | str) -> str:
     return listed if isinstance(listed, str) else listed.key
 
 
-def _head_bytes(version: Version, opened: Opened) -> int:
-    """How many bytes of an entry come from the head, which has the attributes."""
-    return opened[version.version_id][1] if version.version_id in opened else len(version.head)
+def _head_bytes(version: Version, heads: HeadCache) -> int:
+    """Return how many bytes the version's head, which holds its attributes, adds to its listing entry."""
+    return heads[version.version_id][1] if version.version_id in heads else len(version.head)
 
 
-def _page_of(found: Sequence[Version], limit: int, opened: Opened) -> tuple[Sequence[Version], bool]:
-    """As many versions as surely fit into one message (keys may be long), and whether more may follow."""
+def _page_of(found: Sequence[Version], limit: int, heads: HeadCache) -> tuple[Sequence[Version], bool]:
+    """Return as many versions as are certain to fit in one message (keys may be long), and whether more may follow."""
     size = 0
     for index, version in enumerate(found):
-        size += len(version.key.encode()) + ENTRY_BYTES + _head_bytes(version, opened)
+        size += len(version.key.encode()) + ENTRY_BYTES + _head_bytes(version, heads)
         if size > PAGE_BYTES_MAX:
             return found[:index], True
     return found, len(found) == limit
 
 
-assert KEY_BYTES_MAX + ENTRY_BYTES + LARGE_HEAD_BYTES_MAX <= PAGE_BYTES_MAX, "a page has room for at least one entry"
+assert KEY_BYTES_MAX + ENTRY_BYTES + LARGE_HEAD_BYTES_MAX <= PAGE_BYTES_MAX, "a page must fit at least one entry"
 
-assert KEY_BYTES_MAX <= PAGE_CHARACTERS_MAX, "a page has room for at least one name"
+assert KEY_BYTES_MAX <= PAGE_CHARACTERS_MAX, "a page must fit at least one name"

@@ -1,8 +1,8 @@
-"""A node's metrics in the text format of Prometheus: `GET /metrics` over HTTP.
+"""Serve a node's metrics over HTTP at `GET /metrics`, in the Prometheus text format.
 
-They contain what `status` and `workers` show, and no key names. There is no password: the server listens on this
-machine only, unless another address is configured. Each connection answers one request. docs/metrics.md lists the
-names; a test compares it with FIGURES.
+The metrics contain what `dfs-core status` and `dfs-core workers` show, and no key names. There is no authentication, so
+the server listens on loopback unless another address is configured. Each connection serves one request. docs/metrics.md
+lists the metrics, and a test compares it with METRICS.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ LOOPBACK = "127.0.0.1"
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The values at one moment."""
+    """The node's status and its workers' statistics at the time of one scrape."""
 
     status: NodeStatus
     workers: Sequence[WorkerStatus]
@@ -37,111 +37,127 @@ class Seen:
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One metric. `read` returns its values by label value; without a label, one value under the empty name."""
+    """The definition of one metric.
+
+    `read` returns a mapping from label value to sample value. A metric without a label has one sample, under "".
+    """
 
     means: str
     read: Callable[[Seen], dict[str, float]]
     label: str = ""
-    counts: bool = False  # a counter since the node's start; the name of its sample ends in _total
+    counts: bool = False  # counts since the node started; its sample's name ends in _total
 
 
-def _one(read: Callable[[NodeStatus], float]) -> Callable[[Seen], dict[str, float]]:
-    return lambda seen: {"": read(seen.status)}
+def _unlabelled(read: Callable[[NodeStatus], float]) -> Callable[[Seen], dict[str, float]]:
+    return lambda scrape: {"": read(scrape.status)}
 
 
-def _liveness(seen: Seen) -> dict[str, float]:
+def _liveness(scrape: Seen) -> dict[str, float]:
     found = dict.fromkeys(("self", "up", "suspect", "down", "unknown"), 0.0)
-    for peer in seen.status.peers:
+    for peer in scrape.status.peers:
         found[peer.liveness] = found.get(peer.liveness, 0.0) + 1
     return found
 
 
-def _copies(seen: Seen) -> dict[str, float]:
-    return {str(copies): chunks for copies, chunks in enumerate(seen.status.copies_found)}
+def _copies(scrape: Seen) -> dict[str, float]:
+    return {str(copies): chunks for copies, chunks in enumerate(scrape.status.copies_found)}
 
 
 FIGURES: dict[str, Figure] = {
-    "dfs_health": Figure("0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST", _one(lambda now: STATES.index(now.health))),
-    "dfs_health_age_seconds": Figure("age of the leader's last count; -1: none", _one(lambda now: now.health_age_s)),
+    "dfs_health": Figure("0 HEALTHY, 1 DEGRADED, 2 AT RISK, 3 LOST", _unlabelled(lambda now: STATES.index(now.health))),
+    "dfs_health_age_seconds": Figure(
+        "age of the leader's last health report; -1 if there is none", _unlabelled(lambda now: now.health_age_s)
+    ),
     "dfs_chunks": Figure("chunks by number of reachable copies", _copies, label="copies"),
-    "dfs_short_chunks": Figure("chunks with fewer copies than wanted", _one(lambda now: now.under_chunks)),
-    "dfs_short_bytes": Figure("their bytes, one copy of each", _one(lambda now: now.under_bytes)),
-    "dfs_absent_chunks": Figure("chunks without a reachable copy", _one(lambda now: now.absent_chunks)),
-    "dfs_lost_chunks": Figure("chunks without a copy anywhere", _one(lambda now: now.lost_chunks)),
+    "dfs_short_chunks": Figure("under-replicated chunks", _unlabelled(lambda now: now.under_chunks)),
+    "dfs_short_bytes": Figure(
+        "bytes of under-replicated chunks, counting each once", _unlabelled(lambda now: now.under_bytes)
+    ),
+    "dfs_absent_chunks": Figure("chunks without a reachable copy", _unlabelled(lambda now: now.absent_chunks)),
+    "dfs_lost_chunks": Figure("chunks without a copy anywhere", _unlabelled(lambda now: now.lost_chunks)),
     "dfs_vaults_restorable": Figure(
-        "1 when the vaults alone could restore everything", _one(lambda now: now.vaults.restorable)
+        "1 when the vaults alone could restore everything", _unlabelled(lambda now: now.vaults.restorable)
     ),
     "dfs_vaults_restorable_until_seconds": Figure(
-        "time of their newest catalog snapshot (Unix time); 0: none", _one(lambda now: now.vaults.until_ms / 1000)
+        "Unix time of the vaults' newest catalog snapshot; 0 if there is none",
+        _unlabelled(lambda now: now.vaults.until_ms / 1000),
     ),
     "dfs_vaults_missing_chunks": Figure(
-        "chunks on no reachable vault; -1: not counted", _one(lambda now: now.vaults.missing_chunks)
+        "chunks on no reachable vault; -1 if not counted", _unlabelled(lambda now: now.vaults.missing_chunks)
     ),
-    "dfs_repair_left_copies": Figure("copies still to be made or moved", _one(lambda now: now.repair.left)),
-    "dfs_repair_left_bytes": Figure("their bytes", _one(lambda now: now.repair.left_bytes)),
-    "dfs_repair_bytes_per_second": Figure("current rate", _one(lambda now: now.repair.rate)),
-    "dfs_repair_eta_seconds": Figure("remaining time; -1: unknown", _one(lambda now: now.repair.eta_s)),
+    "dfs_repair_left_copies": Figure("copies still to be made or moved", _unlabelled(lambda now: now.repair.left)),
+    "dfs_repair_left_bytes": Figure(
+        "bytes still to be copied or moved", _unlabelled(lambda now: now.repair.left_bytes)
+    ),
+    "dfs_repair_bytes_per_second": Figure("current repair rate", _unlabelled(lambda now: now.repair.rate)),
+    "dfs_repair_eta_seconds": Figure(
+        "estimated time until repair is done; -1 if unknown", _unlabelled(lambda now: now.repair.eta_s)
+    ),
     "dfs_pending_free_bytes": Figure(
-        "bytes of chunks to be deleted because nothing refers to them", _one(lambda now: now.pending_free.bytes)
+        "bytes of unreferenced chunks that await garbage collection", _unlabelled(lambda now: now.pending_free.bytes)
     ),
     "dfs_members": Figure("members by state, as seen by this node", _liveness, label="liveness"),
-    "dfs_leads": Figure("1 on the leader", _one(lambda now: now.leader == now.node)),
-    "dfs_log_commit_index": Figure("log index up to which entries are committed", _one(lambda now: now.commit_index)),
+    "dfs_leads": Figure("1 on the leader", _unlabelled(lambda now: now.leader == now.node)),
+    "dfs_log_commit_index": Figure(
+        "log index up to which entries are committed", _unlabelled(lambda now: now.commit_index)
+    ),
     "dfs_log_applied_index": Figure(
-        "log index up to which entries are applied on this node", _one(lambda now: now.applied_index)
+        "log index up to which entries are applied on this node", _unlabelled(lambda now: now.applied_index)
     ),
-    "dfs_keys": Figure("files", _one(lambda now: now.keys)),
-    "dfs_node_chunks": Figure("chunks held here", _one(lambda now: now.chunks)),
-    "dfs_node_bytes": Figure("their bytes", _one(lambda now: now.bytes)),
-    "dfs_node_capacity_bytes": Figure("space that this node offers", _one(lambda now: now.capacity)),
-    "dfs_node_free_bytes": Figure("free space", _one(lambda now: now.free)),
+    "dfs_keys": Figure("files in the cluster", _unlabelled(lambda now: now.keys)),
+    "dfs_node_chunks": Figure("chunks stored on this node", _unlabelled(lambda now: now.chunks)),
+    "dfs_node_bytes": Figure("bytes of chunks stored on this node", _unlabelled(lambda now: now.bytes)),
+    "dfs_node_capacity_bytes": Figure("space that this node offers", _unlabelled(lambda now: now.capacity)),
+    "dfs_node_free_bytes": Figure("free space on this node", _unlabelled(lambda now: now.free)),
     "dfs_node_held_chunks": Figure(
-        "chunks that this vault was ordered to delete and still holds", _one(lambda now: now.held.chunks)
+        "deleted chunks that this vault keeps under its deletion hold", _unlabelled(lambda now: now.held.chunks)
     ),
-    "dfs_node_held_bytes": Figure("their bytes", _one(lambda now: now.held.bytes)),
-    "dfs_node_alarms": Figure("problems of this node itself", _one(lambda now: len(now.alarms))),
-    "dfs_node_queue": Figure("copies that this node still has to make or move", _one(lambda now: now.resync_length)),
-    "dfs_node_up_seconds": Figure("time since the node became ready", _one(lambda now: now.up_s)),
-    "dfs_node_damaged": Figure("damaged copies found on this node", _one(lambda now: now.damaged), counts=True),
+    "dfs_node_held_bytes": Figure("bytes under this vault's deletion hold", _unlabelled(lambda now: now.held.bytes)),
+    "dfs_node_alarms": Figure("active alarms of this node", _unlabelled(lambda now: len(now.alarms))),
+    "dfs_node_queue": Figure(
+        "copies that this node still has to make or move", _unlabelled(lambda now: now.resync_length)
+    ),
+    "dfs_node_up_seconds": Figure("time since the node became ready", _unlabelled(lambda now: now.up_s)),
+    "dfs_node_damaged": Figure("damaged copies found on this node", _unlabelled(lambda now: now.damaged), counts=True),
     "dfs_node_stored_bytes": Figure(
-        "bytes of files stored through this node", _one(lambda now: now.stored_bytes), counts=True
+        "bytes of files stored through this node", _unlabelled(lambda now: now.stored_bytes), counts=True
     ),
     "dfs_node_served_bytes": Figure(
-        "bytes of files retrieved through it", _one(lambda now: now.served_bytes), counts=True
+        "bytes of files retrieved through this node", _unlabelled(lambda now: now.served_bytes), counts=True
     ),
     "dfs_worker_waiting": Figure(
         "items waiting for a background worker",
-        lambda seen: {worker.name: worker.waiting for worker in seen.workers},
+        lambda scrape: {worker.name: worker.waiting for worker in scrape.workers},
         label="worker",
     ),
     "dfs_worker_done": Figure(
-        "items it has done",
-        lambda seen: {worker.name: worker.done for worker in seen.workers},
+        "items that a background worker has processed",
+        lambda scrape: {worker.name: worker.done for worker in scrape.workers},
         label="worker",
         counts=True,
     ),
 }
 
 
-class _Moment:
-    """A collector for one answer, as the Prometheus library expects it."""
+class _ScrapeCollector:
+    """A Prometheus collector that yields the metrics of one scrape."""
 
-    def __init__(self, seen: Seen) -> None:
-        self._seen = seen
+    def __init__(self, scrape: Seen) -> None:
+        self._scrape = scrape
 
     def collect(self) -> Iterator[Metric]:
-        for name, figure in FIGURES.items():
-            kind = CounterMetricFamily if figure.counts else GaugeMetricFamily
-            family = kind(name, figure.means, labels=[figure.label] if figure.label else [])
-            for label, value in figure.read(self._seen).items():
-                family.add_metric([label] if figure.label else [], float(value))
+        for name, metric in FIGURES.items():
+            kind = CounterMetricFamily if metric.counts else GaugeMetricFamily
+            family = kind(name, metric.means, labels=[metric.label] if metric.label else [])
+            for label, value in metric.read(self._scrape).items():
+                family.add_metric([label] if metric.label else [], float(value))
             yield family
 
 
-def text_of(seen: Seen) -> bytes:
-    """All metrics in the text format of Prometheus."""
+def text_of(scrape: Seen) -> bytes:
+    """Render all metrics in the Prometheus text format."""
     registry = CollectorRegistry()
-    registry.register(_Moment(seen))
+    registry.register(_ScrapeCollector(scrape))
     return generate_latest(registry)
 
 
@@ -152,46 +168,47 @@ class MetricsServer:
         self._status, self._workers = status, workers
 
     @asynccontextmanager
-    async def listening(self, place: str) -> AsyncIterator[str]:
-        """Listen at `place` (HOST:PORT, or a port on this machine only) within the block; gives HOST:PORT.
-        StoreError.
+    async def listening(self, address: str) -> AsyncIterator[str]:
+        """Serve metrics for the duration of the block, and yield the HOST:PORT that was bound.
+
+        `address` is HOST:PORT, or a port alone to listen on loopback. Raises StoreError if it cannot be bound.
         """
-        host, _, port = place.rpartition(":")
+        host, _, port = address.rpartition(":")
         try:
             server = await asyncio.start_server(
-                self._answer, host.strip("[]") or LOOPBACK, int(port), limit=REQUEST_BYTES_MAX
+                self._serve_connection, host.strip("[]") or LOOPBACK, int(port), limit=REQUEST_BYTES_MAX
             )
         except OSError as error:
             raise StoreError(
-                f"cannot listen on {place} for metrics: {error.strerror or error}. Choose another port with --metrics"
+                f"cannot listen on {address} for metrics: {error.strerror or error}. Choose another port with --metrics"
             ) from error
         async with server:
             bound = server.sockets[0].getsockname()
             yield f"[{bound[0]}]:{bound[1]}" if ":" in bound[0] else f"{bound[0]}:{bound[1]}"
 
-    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async with asyncio.timeout(REQUEST_TIMEOUT_S):
                 request = await reader.readuntil(b"\r\n\r\n")
                 writer.write(await self._reply(request.split(b"\r\n", 1)[0].split(b" ")))
                 await writer.drain()
         except (OSError, TimeoutError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            pass  # an incomplete or slow request gets no answer
+            pass  # an incomplete or slow request gets no response
         finally:
             writer.close()
             with suppress(OSError):
                 await writer.wait_closed()
 
-    async def _reply(self, asked: Sequence[bytes]) -> bytes:
-        if len(asked) != 3 or asked[0] != b"GET":
-            return _response("405 Method Not Allowed", b"only GET\n")
-        if asked[1].split(b"?")[0] != b"/metrics":
-            return _response("404 Not Found", b"it is at /metrics\n")
+    async def _reply(self, request_line: Sequence[bytes]) -> bytes:
+        if len(request_line) != 3 or request_line[0] != b"GET":
+            return _response("405 Method Not Allowed", b"only GET is supported\n")
+        if request_line[1].split(b"?")[0] != b"/metrics":
+            return _response("404 Not Found", b"metrics are at /metrics\n")
         try:
-            seen = Seen(await self._status(), self._workers())
+            scrape = Seen(await self._status(), self._workers())
         except DfsError as error:
             return _response("503 Service Unavailable", f"{error}\n".encode())
-        return _response("200 OK", text_of(seen))
+        return _response("200 OK", text_of(scrape))
 
 
 def _response(status: str, body: bytes) -> bytes:

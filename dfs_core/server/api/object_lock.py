@@ -1,7 +1,8 @@
-"""Locks versions: those that a client names, and new ones in buckets with a default retention.
+"""S3 Object Lock on the node: lock versions on request, and apply a bucket's default retention to new versions.
 
-An S3 endpoint locks what it stores, since its client may want another lock than the default. It describes each version
-with attributes. A version without any comes from elsewhere, such as the shell, and gets the default lock here.
+The S3 gateway locks its own uploads, because an S3 client may request a lock other than the default. The gateway gives
+every version attributes, so a version without attributes came from elsewhere, such as the command line, and gets the
+default lock here.
 """
 
 from __future__ import annotations
@@ -26,30 +27,32 @@ _DAY_MS = 86_400_000
 
 
 class ObjectLockApi:
+    """Sets the Object Lock of versions through the log."""
+
     def __init__(self, context: FullContext, *, reader: FileReader, writer: FileWriter, levels: Levels) -> None:
         self._catalog, self._clock = context.catalog, context.clock
         self._reader, self._writer, self._levels = reader, writer, levels
-        self._short = InlineRunner()
+        self._inline = InlineRunner()
 
-    async def lock(self, wanted: LockKeyVersion) -> None:
-        """Refused: this would shorten a lock."""
+    async def lock(self, request: LockKeyVersion) -> None:
+        """Set or change the Object Lock of a version. Raises Refused if that would shorten a lock that forbids it."""
         await self._levels.reach(LOCKS_VERSIONS)
-        for_ms = max(wanted.until_ms - int(self._clock.wall() * 1000), 0)
+        for_ms = max(request.until_ms - int(self._clock.wall() * 1000), 0)
         command = LockVersion(
             id=self._writer.command_id(),
-            key=check_key(wanted.key),
-            number=wanted.version,
-            mode=wanted.mode,
-            until_ms=wanted.until_ms,
+            key=check_key(request.key),
+            number=request.version,
+            mode=request.mode,
+            until_ms=request.until_ms,
             for_ms=for_ms,
-            hold=wanted.hold,
-            bypass=wanted.bypass,
+            hold=request.hold,
+            bypass=request.bypass,
         )
         await self._writer.decide(command)
 
     async def lock_new(self, *stored: FileStored) -> None:
-        """Lock versions without attributes as their buckets say."""
-        rules = await self._short.run(self._rules, {one.key.partition("/")[0] for one in stored})
+        """Apply the default retention of their buckets to newly stored versions that have no attributes."""
+        rules = await self._inline.run(self._default_retentions, {one.key.partition("/")[0] for one in stored})
         now_ms = int(self._clock.wall() * 1000)
         locks = (
             self.lock(LockKeyVersion(one.key, one.version, rule.mode, now_ms + rule.days * _DAY_MS))
@@ -58,7 +61,7 @@ class ObjectLockApi:
         )
         await asyncio.gather(*locks)
 
-    def _rules(self, buckets: Iterable[str]) -> dict[str, DefaultLock]:
+    def _default_retentions(self, buckets: Iterable[str]) -> dict[str, DefaultLock]:
         if self._catalog.level() < SERVES_OBJECTS:
             return {}
         versions = BucketVersions(self._reader)

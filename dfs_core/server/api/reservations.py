@@ -1,11 +1,13 @@
-"""Room that is promised to stores, so that nothing is sent that does not fit.
+"""Space reservations: reject an upload before it sends any data if the cluster cannot hold it.
 
-A store asks before it reads its file, and a stream before each larger part of it. The leader answers, and subtracts
-what other stores still need. Each node reports that every second; what was promised since counts until then. So a
-promise ends with its store, with the link of its node, and with a restart. Nothing depends on promises but the moment
-at which a store fails.
+An upload reserves space before it reads its file, and a stream of unknown size before each large section. The leader
+grants a reservation if it fits in the free space minus what other uploads still need. Each node reports that amount
+every second, and the leader counts its own recent grants until the reports include them. A reservation therefore ends
+with its upload, when its node disconnects, or on a restart. Reservations are advisory: without one, an upload that does
+not fit just fails later.
 
-Short stores ask nobody while there is plenty of room. Nodes that reach no leader that knows promises go without.
+Small uploads skip the request while there is plenty of free space. A node that cannot reach a leader, or whose leader
+does not support reservations, uploads without one.
 """
 
 from __future__ import annotations
@@ -32,19 +34,22 @@ from dfs_core.server.cluster_space import free_spaces, whole_spaces
 from dfs_core.transport.exchange import Exchange
 from dfs_core.util.format import format_size
 
-SHORT_BYTES = CHUNK_BYTES_MAX  # a store that asks the leader only if there is little room
-AHEAD_BYTES = 256 * MIB  # of a stream, for which it asks at once
-LOOK_S = 1.0  # as often as nodes report
-WAIT_S = 3.0  # before a store is refused: something may just have been deleted …
-FREEING_S = 8.0  # … or chunks of failed stores are being deleted
-AT_ONCE = 2  # looks at reports: after these chunks are deleted, and after all nodes have reported that
-REPORTED_S = 2.5  # so much later, the report of a node has what was promised to it
-ANSWER_S = 10.0
-SPARE = 64  # the part of the room that padding, encryption and the log may take
+SMALL_UPLOAD_BYTES = CHUNK_BYTES_MAX  # up to this size, an upload contacts the leader only if space is low
+STREAM_RESERVATION_BYTES = 256 * MIB  # how much a stream of unknown size reserves at a time
+POLL_INTERVAL_S = 1.0  # the same as the interval of node reports
+WAIT_S = 3.0  # how long to wait before refusing an upload, in case something was just deleted
+CLEANUP_WAIT_S = 8.0  # the same, while the chunks of failed uploads are being deleted
+RECHECKS_MIN = 2  # before refusing: one after those chunks are deleted, one after all nodes have reported that
+REPORT_LAG_S = 2.5  # after this long, a node's report includes the reservations that it was granted
+REQUEST_TIMEOUT_S = 10.0
+OVERHEAD_DIVISOR = 64  # 1/64 of the free space is left for padding, encryption and the log
 
 
-class _Given(NamedTuple):
-    """A promise to a store of `node`. `at`: the time of the report that the node had sent by then."""
+class _Grant(NamedTuple):
+    """A reservation of `size` bytes that the leader granted to `node`.
+
+    `at` is the timestamp of that node's latest report at the time of the grant.
+    """
 
     node: NodeId
     size: int
@@ -52,60 +57,75 @@ class _Given(NamedTuple):
 
 
 class SpaceReservations:
-    """One for each full node: it asks for its own stores, and answers others while it leads."""
+    """Reserves space for this node's uploads and, while this node is the leader, grants reservations to all nodes.
+
+    Each full node has one instance.
+    """
 
     def __init__(
         self,
         context: FullContext,
         reports: Callable[[], Mapping[NodeId, NodeReport]],
         is_stored: Callable[[Sequence[memoryview]], Awaitable[bool]],
-        make_room: Callable[[NodeId], Awaitable[None]],
+        reclaim_space: Callable[[NodeId], Awaitable[None]],
     ) -> None:
-        """`reports()`: the newest of each node, also of this one. `is_stored(contents)`: see `FileWriter`.
+        """`reports()` returns the newest report of each node, including this one.
 
-        `make_room(node)` deletes what failed stores of this node have left, and then reports to `node`.
+        `is_stored(contents)` is `FileWriter.is_stored`. `reclaim_space(node)` deletes the chunks of this node's failed
+        uploads, and then sends `node` a fresh report.
         """
-        self._make_room = make_room
+        self._reclaim_space = reclaim_space
         self._context, self._reports, self._clock = context, reports, context.clock
         self.is_stored = is_stored
-        self._given: list[_Given] = []
-        self._stores: set[ReservedSource] = set()
-        self._of_groups = 0  # bytes of small files that are being stored
+        self._grants: list[_Grant] = []
+        self._uploads: set[ReservedSource] = set()
+        self._batch_bytes = 0  # bytes of the small files that are being uploaded in batches
         self._written: deque[tuple[float, int]] = deque()
-        self._short_bytes, self._looked_at = 0, -LOOK_S  # what short stores may use until the next look
+        self._small_budget, self._checked_at = 0, -POLL_INTERVAL_S  # what small uploads may use until the next check
 
     def coming(self) -> int:
-        """What the stores of this node still need, and what they wrote a moment ago: reports of holders may lack it."""
-        while self._written and self._written[0][0] < self._clock.now() - LOOK_S:
+        """Return the bytes that this node's uploads have reserved and not yet written.
+
+        Bytes written in the last second are included, because the reports of the receiving nodes may not show them yet.
+        """
+        while self._written and self._written[0][0] < self._clock.now() - POLL_INTERVAL_S:
             self._written.popleft()
-        return sum(store.left for store in self._stores) + self._of_groups + sum(size for _, size in self._written)
+        return sum(upload.left for upload in self._uploads) + self._batch_bytes + sum(size for _, size in self._written)
 
     def wrote(self, size: int) -> None:
-        """A store has written so many bytes."""
+        """Record that an upload has just written `size` bytes."""
         self._written.append((self._clock.now(), size))
 
-    # -- the side of a store
+    # -- requesting reservations
 
     @contextmanager
     def of_store(self, source: ByteSource, size: int, copies: int, wanted: int = 0) -> Iterator[ReservedSource]:
-        """The same source, which asks for room before it is read. `size`: -1 if it is unknown. `copies`: how many of
-        each chunk the store needs; `wanted`: how many are to be made; 0: the setting.
+        """Wrap an upload's `source` so that space is reserved before it is read. The reservation ends with the block.
+
+        `size` is -1 if it is unknown. `copies` is the upload's write quorum, and `wanted` its target number of copies
+        (0 means the cluster's setting).
         """
-        store = ReservedSource(self, source, size, copies, wanted)
-        self._stores.add(store)
+        upload = ReservedSource(self, source, size, copies, wanted)
+        self._uploads.add(upload)
         try:
-            yield store
+            yield upload
         finally:
-            self._stores.discard(store)
+            self._uploads.discard(upload)
 
     async def check(self, size: int, copies: int, wanted: int = 0) -> None:
-        """Ask for room for a whole file or group, unless it is short and there is plenty. NotEnoughCopies."""
-        if size > SHORT_BYTES or not await self._is_plenty(size, copies):
+        """Reserve space for a whole file or batch, unless it is small and there is plenty of free space.
+
+        Raises NotEnoughCopies if it does not fit.
+        """
+        if size > SMALL_UPLOAD_BYTES or not await self._is_plenty(size, copies):
             await self.ask(size, copies, size, wanted)
 
     @asynccontextmanager
     async def of_group(self, contents: Sequence[memoryview], copies: int, wanted: int = 0) -> AsyncIterator[None]:
-        """Have room while small files are stored. NotEnoughCopies: they do not fit, and some are not stored yet."""
+        """Reserve space for a batch of small files for the duration of the block.
+
+        Raises NotEnoughCopies if they do not fit, unless the cluster already stores the content of all of them.
+        """
         size = sum(map(len, contents))
         try:
             if size:
@@ -113,178 +133,191 @@ class SpaceReservations:
         except NotEnoughCopies:
             if not await self.is_stored(contents):
                 raise
-        self._of_groups += size
+        self._batch_bytes += size
         try:
             yield
         finally:
-            self._of_groups -= size
+            self._batch_bytes -= size
             self.wrote(size)
 
     async def ask(self, size: int, copies: int, least: int, wanted: int = 0) -> int:
-        """Have room for `size` bytes promised, or for fewer, but at least `least`. NotEnoughCopies: they do not fit."""
+        """Request a reservation of `size` bytes from the leader. Return the bytes granted, at least `least`.
+
+        Returns `size` if no leader can be queried. Raises NotEnoughCopies if not even `least` bytes fit.
+        """
         leader, request = self._context.consensus.leader, PromiseRoom(size, least, copies, wanted)
         if leader == self._context.node:
-            return await self._give(leader, request)
+            return await self._grant(leader, request)
         if leader is None or self._context.peers.protocol(leader) < KNOWS_SPACE:
             return size
         try:
-            answer = await self._context.peers.call(leader, request, timeout_s=ANSWER_S)
-        except (PeerError, NotAllowed, StaleLayout):  # the store will notice whatever is wrong
+            answer = await self._context.peers.call(leader, request, timeout_s=REQUEST_TIMEOUT_S)
+        except (PeerError, NotAllowed, StaleLayout):  # the upload itself will report any real problem
             return size
         assert isinstance(answer, RoomPromised)
         return answer.size
 
     async def _is_plenty(self, size: int, copies: int) -> bool:
         now = self._clock.now()
-        if now - self._looked_at >= LOOK_S:
-            self._looked_at = now
-            self._short_bytes = (await self._fit(copies)).stored_bytes // 4 - self._needed()
-        self._short_bytes -= size
-        return self._short_bytes >= 0
+        if now - self._checked_at >= POLL_INTERVAL_S:
+            self._checked_at = now
+            self._small_budget = (await self._estimate_capacity(copies)).stored_bytes // 4 - self._needed()
+        self._small_budget -= size
+        return self._small_budget >= 0
 
-    # -- the side of the leader
+    # -- granting reservations, on the leader
 
     @answers(PromiseRoom)
-    async def _promise(self, exchange: Exchange, request: PromiseRoom) -> None:
-        assert exchange.link.peer is not None, "only full nodes ask"
-        await exchange.respond(RoomPromised(await self._give(exchange.link.peer, request)))
+    async def _handle_reservation(self, exchange: Exchange, request: PromiseRoom) -> None:
+        assert exchange.link.peer is not None, "only full nodes request reservations"
+        await exchange.respond(RoomPromised(await self._grant(exchange.link.peer, request)))
 
-    async def _give(self, node: NodeId, request: PromiseRoom) -> int:
-        begun, looks, all_told = self._clock.now(), 0, True
+    async def _grant(self, node: NodeId, request: PromiseRoom) -> int:
+        begun, checks, all_responded = self._clock.now(), 0, True
         while True:
-            looks += 1
-            found = await self._fit(request.copies, request.wanted)
+            checks += 1
+            estimate = await self._estimate_capacity(request.copies, request.wanted)
             needed = self._needed()
-            given = min(request.size, found.stored_bytes - needed)
-            if given >= request.least:
-                self._given.append(_Given(node, given, _time_of(self._reports().get(node))))
-                return given
+            granted = min(request.size, estimate.stored_bytes - needed)
+            if granted >= request.least:
+                self._grants.append(_Grant(node, granted, _time_of(self._reports().get(node))))
+                return granted
             left_over = sum(report.left_over for report in self._reports().values())
-            moving = needed + left_over  # while that is written or deleted, it counts as neither free nor stored
-            waits_s = FREEING_S if left_over or not all_told else WAIT_S
-            is_late = looks > AT_ONCE and self._clock.now() - begun >= waits_s  # the first reports may count twice
-            if is_late or not await self._may_fit_soon(request, moving):
-                raise self._does_not_fit(request, found, needed)
-            if looks >= AT_ONCE:
-                await self._clock.sleep(LOOK_S)
-            all_told = await self._have_room_made()  # each time: another store may have failed meanwhile
+            in_flux = needed + left_over  # data that is being written or deleted counts as neither free nor stored
+            waits_s = CLEANUP_WAIT_S if left_over or not all_responded else WAIT_S
+            # The first reports may count bytes twice, so always check again.
+            is_late = checks > RECHECKS_MIN and self._clock.now() - begun >= waits_s
+            if is_late or not await self._may_fit_soon(request, in_flux):
+                raise self._does_not_fit(request, estimate, needed)
+            if checks >= RECHECKS_MIN:
+                await self._clock.sleep(POLL_INTERVAL_S)
+            all_responded = await self._reclaim_on_all_nodes()  # in every round: another upload may have failed since
 
-    async def _have_room_made(self) -> bool:
-        """Then full nodes have reported what their stores still need, so nothing depends on what they were promised.
+    async def _reclaim_on_all_nodes(self) -> bool:
+        """Make all reachable full nodes delete the chunks of their failed uploads and send a fresh report.
 
-        False: one has not answered, and what it was promised may be free.
+        The reports supersede the reservations granted to those nodes, so these are dropped. Returns False if a node did
+        not respond, in which case its reservations still count although they may be unused.
         """
         peers, here = self._context.peers, self._context.node
         asked = [node for node in peers.alive() if self._context.members.layout.has_role(node, "full")]
         able = [node for node in asked if peers.protocol(node) >= KNOWS_SPACE]
-        calls = (peers.call(node, MakeRoom(), timeout_s=ANSWER_S / 4) for node in able)
-        answers = await asyncio.gather(self._make_room(here), *calls, return_exceptions=True)
-        told = {
+        calls = (peers.call(node, MakeRoom(), timeout_s=REQUEST_TIMEOUT_S / 4) for node in able)
+        answers = await asyncio.gather(self._reclaim_space(here), *calls, return_exceptions=True)
+        responded = {
             node for node, answer in zip((here, *able), answers, strict=True) if not isinstance(answer, BaseException)
         }
-        self._given = [each for each in self._given if each.node not in told]
-        return len(told) == len(able) + 1
+        self._grants = [each for each in self._grants if each.node not in responded]
+        return len(responded) == len(able) + 1
 
-    async def _may_fit_soon(self, request: PromiseRoom, moving: int) -> bool:
-        """Whether it would fit if nothing was stored, and these bytes were free."""
+    async def _may_fit_soon(self, request: PromiseRoom, in_flux: int) -> bool:
+        """Return whether the request could fit at best: in an empty cluster, with `in_flux` more bytes available."""
         layout, reports = self._context.members.layout, self._reports()
         whole = await asyncio.to_thread(
             fit, layout, whole_spaces(layout, reports, layout), request.copies, request.wanted
         )
-        return request.least <= whole.stored_bytes + moving
+        return request.least <= whole.stored_bytes + in_flux
 
     def _needed(self) -> int:
-        """What stores under way still need, on all nodes."""
-        reports, here = self._reports(), self._here()
-        self._given = [
+        """Return the bytes that the uploads in progress on all nodes still need."""
+        reports, available = self._reports(), self._available_nodes()
+        self._grants = [
             each
-            for each in self._given
-            if each.node in here and 0 <= _time_of(reports.get(each.node)) - each.at < REPORTED_S
+            for each in self._grants
+            if each.node in available and 0 <= _time_of(reports.get(each.node)) - each.at < REPORT_LAG_S
         ]
         return sum(
             max(
                 reports[node].coming if node in reports else 0,
-                sum(each.size for each in self._given if each.node == node),
+                sum(each.size for each in self._grants if each.node == node),
             )
-            for node in here
+            for node in available
         )
 
-    def _here(self) -> frozenset[NodeId]:
-        """The nodes that are here, or will be in a moment."""
+    def _available_nodes(self) -> frozenset[NodeId]:
+        """Return the nodes that are connected or are expected to reconnect shortly, including this one."""
         return self._context.peers.alive() | self._context.peers.returning() | {self._context.node}
 
-    async def _fit(self, copies: int, wanted: int = 0) -> Fit:
-        layout, here = self._context.members.layout, self._here()
+    async def _estimate_capacity(self, copies: int, wanted: int = 0) -> Fit:
+        layout, available = self._context.members.layout, self._available_nodes()
         storing = layout.without_guests.storing()
-        if sum(each.node in here for each in storing) < min(copies, len(storing)):
-            return Fit(FILE_BYTES_MAX, frozenset(), 0)  # not room is missing, but nodes: the store will name them
-        spaces = {node: space for node, space in free_spaces(layout, self._reports()).items() if node in here}
-        found = await asyncio.to_thread(fit, layout, spaces, copies, wanted)
-        return found._replace(stored_bytes=found.stored_bytes - found.stored_bytes // SPARE)
+        if sum(each.node in available for each in storing) < min(copies, len(storing)):
+            # Too few nodes are reachable, and the upload will report that itself.
+            return Fit(FILE_BYTES_MAX, frozenset(), 0)
+        spaces = {node: space for node, space in free_spaces(layout, self._reports()).items() if node in available}
+        estimate = await asyncio.to_thread(fit, layout, spaces, copies, wanted)
+        return estimate._replace(stored_bytes=estimate.stored_bytes - estimate.stored_bytes // OVERHEAD_DIVISOR)
 
-    def _does_not_fit(self, request: PromiseRoom, found: Fit, needed: int) -> NotEnoughCopies:
-        missing = request.least - max(0, found.stored_bytes - needed)
-        full, here, layout = sorted(found.full), self._here(), self._context.members.layout
+    def _does_not_fit(self, request: PromiseRoom, estimate: Fit, needed: int) -> NotEnoughCopies:
+        missing = request.least - max(0, estimate.stored_bytes - needed)
+        full, available, layout = sorted(estimate.full), self._available_nodes(), self._context.members.layout
         wanted = min(request.wanted or layout.copies, layout.wanted_copies())
         even = f", even with {request.copies} of {wanted} copies" if request.copies < wanted else ""
-        if request.least < request.size:  # a stream, whose size nobody knows
-            fact = f"the rest of it does not fit{even}: {_names(full)} would be full"
+        if request.least < request.size:  # a stream of unknown size
+            problem = f"the rest of the upload does not fit{even}: {_names(full)} would be full"
         else:
-            fact = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
-            fact += f"{format_size(missing)} are missing"
+            problem = f"{format_size(request.least)} do not fit{even}: {_names(full)} would be full, "
+            problem += f"{format_size(missing)} more are needed"
             if needed:
-                fact += f", and other stores need {format_size(needed)}"
-        away = [each for each in sorted(layout.keeping - here) if not _is_draining(layout.member(each))]
+                problem += f", and other uploads need {format_size(needed)}"
+        unreachable = [each for each in sorted(layout.keeping - available) if not _is_draining(layout.member(each))]
         error = NotEnoughCopies(request.copies, 0, dict.fromkeys(map(str, full), NO_ROOM))
-        error.args = (advised(fact, START(it=_names(away)) if away else "", MAKE_ROOM()),)
+        error.args = (advised(problem, START(it=_names(unreachable)) if unreachable else "", MAKE_ROOM()),)
         return error
 
 
 class ReservedSource:
-    """The content of a store, of which no more is read than there is room for."""
+    """Wraps an upload's source, and reserves space in the cluster before the data is read."""
 
-    def __init__(self, promises: SpaceReservations, source: ByteSource, size: int, copies: int, wanted: int) -> None:
-        self._promises, self._source, self._size, self._copies = promises, source, size, copies
+    def __init__(
+        self, reservations: SpaceReservations, source: ByteSource, size: int, copies: int, wanted: int
+    ) -> None:
+        self._reservations, self._source, self._size, self._copies = reservations, source, size, copies
         self._wanted = wanted
-        self._promised = self._read = self._safe = 0
+        self._reserved = self._read = self._durable = 0
 
     @property
     def left(self) -> int:
-        """What was promised and is not on the disks yet."""
-        return max(0, self._promised - self._safe)
+        """The bytes that are reserved but not yet durably stored."""
+        return max(0, self._reserved - self._durable)
 
     def following(self, progress: Progress) -> Progress:
-        """The progress of the store, which tells what is on the disks."""
+        """Wrap the upload's `progress` callback so that the reservation shrinks as bytes become durable."""
 
-        def moved(safe: int, holders: Collection[NodeId], copied: int) -> None:
-            self._safe += safe
-            self._promises.wrote(safe)
-            progress(safe, holders, copied)
+        def moved(durable: int, holders: Collection[NodeId], copied: int) -> None:
+            self._durable += durable
+            self._reservations.wrote(durable)
+            progress(durable, holders, copied)
 
         return moved
 
     async def read_into(self, buffer: memoryview) -> int:
-        """As `ByteSource`. NotEnoughCopies: what comes next does not fit."""
-        if self._size > INLINE_BYTES_MAX and not self._promised:
+        """Read the next bytes into `buffer`, after reserving space for them if necessary. Return how many were read.
+
+        Raises NotEnoughCopies if the rest of the upload does not fit.
+        """
+        if self._size > INLINE_BYTES_MAX and not self._reserved:
             try:
-                await self._promises.check(self._size, self._copies, self._wanted)
-            except NotEnoughCopies:  # it needs no room if it is stored already, which its first chunk tells
+                await self._reservations.check(self._size, self._copies, self._wanted)
+            except NotEnoughCopies:  # content that is already stored needs no space; check the first chunk
                 count = await self._source.read_into(buffer)
-                if not await self._promises.is_stored([buffer[:count]]):
+                if not await self._reservations.is_stored([buffer[:count]]):
                     raise
-                self._promised, self._read = self._size, count
+                self._reserved, self._read = self._size, count
                 return count
-            self._promised = self._size
-        elif self._size < 0 and self._read + len(buffer) > self._promised:
-            least, size = (SHORT_BYTES, AHEAD_BYTES) if self._read else (len(buffer), SHORT_BYTES)
-            self._promised = self._read + await self._promises.ask(size, self._copies, least, self._wanted)
+            self._reserved = self._size
+        elif self._size < 0 and self._read + len(buffer) > self._reserved:
+            least, size = (
+                (SMALL_UPLOAD_BYTES, STREAM_RESERVATION_BYTES) if self._read else (len(buffer), SMALL_UPLOAD_BYTES)
+            )
+            self._reserved = self._read + await self._reservations.ask(size, self._copies, least, self._wanted)
         count = await self._source.read_into(buffer)
         self._read += count
         return count
 
 
 def _time_of(report: NodeReport | None) -> float:
-    """When the node sent this, by its own clock, which begins anew with it."""
+    """Return the timestamp of a report, which is its node's uptime in seconds, or 0 if there is no report."""
     return report.started_s if report is not None else 0.0
 
 

@@ -1,4 +1,7 @@
-"""What object storage asks of a full node beside files and keys: composing and ending versions, access keys."""
+"""Handlers for the requests that S3 needs beyond plain files and keys.
+
+They compose a file from parts, create delete markers, lock and permanently delete versions, and manage access keys.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,7 @@ ADVICE = "'dfs-core access list' lists the access keys"
 
 
 class ObjectsApi:
-    """Handlers for clients that use the cluster as object storage."""
+    """Handles the S3 gateway's requests to compose files, create delete markers, and lock or delete versions."""
 
     def __init__(
         self,
@@ -63,14 +66,14 @@ class ObjectsApi:
         levels: Levels,
         locking: ObjectLockApi,
     ) -> None:
-        self._catalog, self._clock, self._locking = context.catalog, context.clock, locking
+        self._catalog, self._clock, self._object_lock = context.catalog, context.clock, locking
         self._lookup, self._copier, self._writer = lookup, copier, writer
         self._transfers, self._levels = transfers, levels
 
     @answers(ComposeFile)
     async def _compose_file(self, exchange: Exchange, request: ComposeFile) -> None:
         if not 0 < len(request.parts) <= PARTS_MAX:
-            raise InvalidInput(f"a file is composed of 1 to {PARTS_MAX} parts")
+            raise InvalidInput(f"a file can be composed of 1 to {PARTS_MAX} parts")
         attributes = attributes_of(request.attributes)
         key, version_id = check_key(request.key), VersionId(request.id)
         if attributes or len(request.parts) > 1:
@@ -86,9 +89,9 @@ class ObjectsApi:
             attributes=lambda: attributes,
             content_hash=request.hash,
         )
-        cancelled = f"composing {key!r} was cancelled; nothing was stored"
-        copies = len(request.parts) == 1  # nothing moves
-        running = self._transfers.running("store", key, store.size, exchange, cancelled, listed=not copies)
+        cancelled = f"assembling {key!r} from its parts was cancelled; nothing was stored"
+        is_copy = len(request.parts) == 1  # a plain copy moves no data, so it is not listed as a transfer
+        running = self._transfers.running("store", key, store.size, exchange, cancelled, listed=not is_copy)
         async with running as transfer:
             composed = await self._copier.compose(store, sources, transfer.moved)
         await exchange.respond(composed)
@@ -107,7 +110,7 @@ class ObjectsApi:
 
     @answers(LockKeyVersion)
     async def _lock_version(self, exchange: Exchange, request: LockKeyVersion) -> None:
-        await self._locking.lock(request)
+        await self._object_lock.lock(request)
 
     @answers(ForgetVersion)
     async def _forget_version(self, exchange: Exchange, request: ForgetVersion) -> None:
@@ -122,7 +125,7 @@ class ObjectsApi:
 
 
 class AccessApi:
-    """Handlers for access keys."""
+    """Handles requests to create, list, revoke and look up S3 access keys."""
 
     def __init__(
         self, context: FullContext, *, writer: FileWriter, secrets: Callable[[], ClusterSecrets], levels: Levels
@@ -208,7 +211,11 @@ class AccessApi:
 
     @answers(FindAccess)
     async def _find(self, exchange: Exchange, request: FindAccess) -> None:
-        """From this node's catalog, which every access passes: the log is asked only for an unknown id."""
+        """Respond with an access key's secret and permissions, so that the S3 gateway can verify signatures.
+
+        This is on the path of every S3 request, so it reads the local catalog and catches up with the log only if the
+        id is unknown.
+        """
         found = await asyncio.to_thread(self._catalog.access_keys, request.access_key_id or "-")
         if not found:
             await self._consensus.catch_up()
@@ -217,7 +224,7 @@ class AccessApi:
             raise KeyNotFound(request.access_key_id, ADVICE)
         (key,) = found
         if (key.can or key.prefix) and not request.limits:
-            raise NotAllowed("this key has limits that an older gateway does not know: start 'dfs-core serve' again")
+            raise NotAllowed("this S3 gateway is too old to enforce the key's permissions: restart 'dfs-core serve'")
         if key.sealed:
             secret = open_secret(
                 key.sealed, key_id=key.access_key_id, secrets=self._secrets(), cluster_id=self._cluster

@@ -1,4 +1,4 @@
-"""The cluster's settings: showing and changing them, and the values that this node follows."""
+"""Handlers that show and change the cluster's settings, and this node's view of the values in effect."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from dfs_core.transport.exchange import Exchange
 
 
 class SettingsApi:
-    """Handlers for settings on a full node. A change is a log entry, so it applies on every node from the same entry
-    on.
+    """Handles requests to show and change cluster settings on a full node.
+
+    A change is a log entry, so it takes effect at the same log index on every node.
     """
 
     def __init__(self, context: FullContext, writer: FileWriter, reload: Callable[[], Awaitable[None]]) -> None:
-        """`reload` makes this node follow everything that is applied: after the answer, the change is in force here."""
+        """`reload()` refreshes this node's cached settings, so that a change is in effect here before the response."""
         self._consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
         self._writer, self._reload = writer, reload
 
@@ -50,43 +51,43 @@ class SettingsApi:
             raise InvalidInput(why)
         await self._writer.decide(SetSetting(self._writer.command_id(), request.name, request.value))
         await self._reload()
-        self._events.record("info", f"the setting {request.name} of the cluster is {request.value:,}")
+        self._events.record("info", f"the cluster setting {request.name} was set to {request.value:,}")
 
 
 REPAIR, SCRUB = "repair_bytes_s", "scrub_ms"
 
 
 class AgreedSettings:
-    """The settings that vaults follow too.
+    """The cluster settings that every node needs, including vaults: the repair rate limit and the scrub period.
 
-    A full node reads them from its catalog. A vault takes them from the last report of the full node that has read
-    furthest in the log, so a change reaches all nodes within two heartbeats.
+    A full node reads them from its catalog. A vault takes them from the latest report of the full node that is furthest
+    ahead in the log, so a change reaches all nodes within two heartbeats.
     """
 
     def __init__(self, reports: Callable[[], list[NodeReport]]) -> None:
-        """`reports()`: the latest reports of this node's peers."""
+        """`reports()` returns the latest reports of this node's peers."""
         self._reports = reports
         self._own: Mapping[str, int] | None = None
 
     def read(self, settings: Mapping[str, int]) -> None:
-        """Take the settings from this node's own catalog."""
+        """Use `settings`, which come from this node's own catalog, instead of the values that peers report."""
         self._own = dict(settings)
 
     @property
     def repair_bytes_s(self) -> int:
-        """Bytes per second that each node may move for repair; 0: no limit."""
+        """The bytes per second that each node may transfer for repair, or 0 for no limit."""
         return self._value(REPAIR, lambda report: report.repair_bytes_s)
 
     @property
     def scrub_ms(self) -> int:
-        """Period in which each node checks all its chunks once."""
+        """The period in milliseconds within which each node verifies all its chunks once."""
         return self._value(SCRUB, lambda report: report.scrub_ms)
 
-    def _value(self, name: str, told: Callable[[NodeReport], int]) -> int:
+    def _value(self, name: str, from_report: Callable[[NodeReport], int]) -> int:
         default = SETTINGS[name].default
         if self._own is not None:
             return self._own.get(name, default)
         reports = [report for report in self._reports() if report.role == "full"]
         if not reports:
             return default
-        return told(max(reports, key=lambda report: (report.applied, report.node)))
+        return from_report(max(reports, key=lambda report: (report.applied, report.node)))

@@ -1,5 +1,7 @@
-"""The status of this node and of the cluster as this node sees it: for `status`, `peers`, watchers and reports to
-peers.
+"""Report the status of this node, and of the cluster as this node sees it.
+
+This serves `dfs-core status` and `dfs-core peers`, clients that watch for events, and the reports sent to peers. The
+handlers that disconnect and ban peers are here too.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ from dfs_core.transport.exchange import Exchange
 
 @dataclass(slots=True)
 class NodeFacts:
-    """What a node knows about itself, and its counters."""
+    """A node's identity, state and counters, and its peers' latest reports. Many parts of the node update it."""
 
     node: NodeId
     cluster: ClusterId
@@ -72,30 +74,30 @@ class NodeFacts:
     stored_bytes: int = 0
     served_bytes: int = 0
     damaged: int = 0
-    hold_s: float = -1.0  # as in HeldHere
+    hold_s: float = -1.0  # the length of the deletion hold, or -1 if there is none
     resync_length: int = 0
     fence: int = 0
     recovery_confirmed: bool = False
     secret_epoch: int = 0
-    snapshot: int = 0  # the newest one to which a pointer is kept durably
-    authority_epoch: int = 0  # the epoch whose recovery authority is known durably
+    snapshot: int = 0  # the newest catalog snapshot whose pointer is saved durably
+    authority_epoch: int = 0  # the epoch whose recovery authority is saved durably
     reports: dict[NodeId, NodeReport] = field(default_factory=dict)
     own_report: NodeReport | None = None  # the latest one, at most a second old
     names: NameBook = field(default_factory=NameBook)
-    gateways: list[str] = field(default_factory=list)  # addresses of those that watch this node
+    gateways: list[str] = field(default_factory=list)  # addresses of the S3 gateways that are registered here
     past_ms: int = 0  # as in NodeReport
     alerts: str = ""  # as in NodeReport
-    operators: dict[NodeId, float] = field(default_factory=dict)  # wall clock of the last request of each
-    folders: list[WatchedFolder] = field(default_factory=list)  # those that clients keep synchronised now
+    operators: dict[NodeId, float] = field(default_factory=dict)  # wall-clock time of each one's last request
+    folders: list[WatchedFolder] = field(default_factory=list)  # folders that clients are currently syncing
     load: Load = field(default_factory=Load)
 
     def moved(self, stored: int, served: int) -> None:
-        """Count bytes of files that were stored and served."""
+        """Add to the counters of bytes that this node has stored and served."""
         self.stored_bytes += stored
         self.served_bytes += served
 
     def keeps(self, snapshot: int, authority_epoch: int) -> None:
-        """Note which snapshot pointer and which recovery authority are kept durably."""
+        """Record the newest snapshot pointer and the recovery authority's epoch that this node has saved durably."""
         self.snapshot, self.authority_epoch = snapshot, authority_epoch
 
     @property
@@ -103,30 +105,33 @@ class NodeFacts:
         return self.names.label(self.node)
 
     def all_reports(self) -> dict[NodeId, NodeReport]:
-        """The newest report of each node, also of those that are away."""
+        """Return the newest report of each node, including this node and unreachable ones."""
         return self.reports | ({self.node: self.own_report} if self.own_report is not None else {})
 
 
-_NAMED = 3  # full nodes that a vault names
-GATEWAYS_MAX, ADDRESS_LETTERS_MAX, FOLDERS_MAX, OPERATORS_MAX = 8, 200, 32, 32  # reported for each node
+_SUGGESTED_MAX = 3  # how many full nodes a redirection suggests
+GATEWAYS_MAX, ADDRESS_LENGTH_MAX, FOLDERS_MAX, OPERATORS_MAX = 8, 200, 32, 32  # limits for each node's report
 
 
-def ask_elsewhere(facts: NodeFacts, members: MemberList, has_no_catalog: bool = False) -> str:
-    """The answer of a vault to requests that only full nodes answer; empty on a full node with its catalog."""
-    if facts.role != "vault" and not has_no_catalog:
+def ask_elsewhere(info: NodeFacts, members: MemberList, has_no_catalog: bool = False) -> str:
+    """Return the error text that refers a client to a full node, for requests that this node cannot handle.
+
+    This applies to vaults and to full nodes that have lost their catalog. Returns "" on any other node.
+    """
+    if info.role != "vault" and not has_no_catalog:
         return ""
     full = [member for member in members.layout.members if member.holds_secrets]
     if has_no_catalog:
-        full = [member for member in full if member.node != facts.node]
-    names = ", ".join(" at ".join((member.node.short, *member.addresses[:1])) for member in full[:_NAMED])
-    some = f" ({names}{', …' if len(full) > _NAMED else ''})" if full else ""
+        full = [member for member in full if member.node != info.node]
+    names = ", ".join(" at ".join((member.node.short, *member.addresses[:1])) for member in full[:_SUGGESTED_MAX])
+    some = f" ({names}{', …' if len(full) > _SUGGESTED_MAX else ''})" if full else ""
     if has_no_catalog:
-        return f"ask another full node{some}" if full else ""
-    return f"{facts.name} is a vault: it holds encrypted chunks only; ask a full node{some}"
+        return f"use another full node{some}" if full else ""
+    return f"{info.name} is a vault: it holds only encrypted chunks; use a full node{some}"
 
 
 class StatusSource:
-    """Builds NodeStatus and NodeReport."""
+    """Builds the NodeStatus that clients request and the NodeReport that is sent to peers."""
 
     def __init__(
         self,
@@ -146,45 +151,46 @@ class StatusSource:
         awaited: int,
         witnessed: Callable[[], Sequence[NodeId]],
     ) -> None:
-        """`pending()` counts the chunks that will be deleted; it may block. `awaited`: the log index up to which this
-        node waits for its catalog. `witnessed()`: the voters, on a vault that votes. Each of `alarms` returns the
-        problems of one part. `met_voters`, `digests`, `coming` and `left_over` supply the fields of NodeReport with
-        these names.
+        """Most arguments are callbacks that each supply one piece of the status.
+
+        `health()` returns the cluster's health. `pending()` counts the chunks that await deletion, and may block.
+        `awaited` is the log index that the catalog must reach if this node is waiting for one, and otherwise 0.
+        `witnessed()` returns the voters on a vault that votes. Each function in `alarms` returns the problems of one
+        part. `met_voters`, `digests`, `coming` and `left_over` supply the corresponding fields of NodeReport.
         """
         self._mesh, self._members, self._clock = context.peers, context.members, context.clock
         full = context if isinstance(context, FullContext) else None
         self._catalog, self._consensus = full and full.catalog, full and full.consensus
-        self._facts, self._store, self._transfers, self._agreed = facts, store, transfers, agreed
-        self._seen, self._pending, self._awaited, self._witnessed = seen, pending, awaited, witnessed
+        self._info, self._store, self._transfers, self._agreed = facts, store, transfers, agreed
+        self._health, self._pending, self._awaited, self._witnessed = seen, pending, awaited, witnessed
         self._met_voters, self._alarms, self._digests = met_voters, alarms, digests
         self._coming, self._left_over = coming, left_over
 
     @property
     def applied_index(self) -> int:
-        """The log index up to which the catalog is applied. A vault has no catalog and gives the revision of its member
-        list.
-        """
+        """The log index up to which the catalog is applied, or on a vault the revision of its member list."""
         return self._consensus.applied_index if self._consensus else self._members.revision
 
     @property
     def _voters(self) -> Sequence[bytes]:
-        """As far as this node has read the log. A vault that does not vote knows none."""
+        """The Raft voters according to this node's log. Empty on a vault that does not vote."""
         if self._consensus:
             return self._consensus.configuration.voters
         return [voter.digest for voter in self._witnessed()]
 
     async def report(self) -> NodeReport:
-        """What this node tells its peers every second."""
-        facts, consensus = self._facts, self._consensus
-        coming = self._coming()  # before the free space: what is written meanwhile counts twice for a moment, not never
+        """Build the report that this node sends to its peers every second."""
+        info, consensus = self._info, self._consensus
+        # Read this before the free space, so that bytes written in between are briefly counted twice instead of missed.
+        coming = self._coming()
         usage = await self._store.usage()
-        facts.own_report = NodeReport(
-            node=facts.node.digest,
-            boot=facts.boot,
+        info.own_report = NodeReport(
+            node=info.node.digest,
+            boot=info.boot,
             version=__version__,
-            started_s=self._clock.now() - facts.ready_at,
-            role=facts.role,
-            state=facts.state,
+            started_s=self._clock.now() - info.ready_at,
+            role=info.role,
+            state=info.state,
             applied=self.applied_index,
             leader=consensus.leader.digest if consensus and consensus.leader else b"",
             term=consensus.term if consensus else 0,
@@ -192,73 +198,73 @@ class StatusSource:
             bytes=usage.stored_bytes,
             capacity=usage.capacity_bytes,
             free=usage.free_bytes,
-            stored_bytes=facts.stored_bytes,
-            served_bytes=facts.served_bytes,
-            durable=facts.config.durability == "durable",
-            resync_length=facts.resync_length,
-            damaged=facts.damaged,
+            stored_bytes=info.stored_bytes,
+            served_bytes=info.served_bytes,
+            durable=info.config.durability == "durable",
+            resync_length=info.resync_length,
+            damaged=info.damaged,
             silences=[Silence(node.digest, silent_s) for node, silent_s in self._mesh.silences().items()],
-            fence=facts.fence,
-            snapshot=facts.snapshot,
-            secret_epoch=facts.authority_epoch,
+            fence=info.fence,
+            snapshot=info.snapshot,
+            secret_epoch=info.authority_epoch,
             repair_bytes_s=self._agreed.repair_bytes_s,
             scrub_ms=self._agreed.scrub_ms,
             log_term=consensus.durable_term if consensus else 0,
             met=self._met_voters(consensus.configuration.voters) if consensus else [],
             level=LEVEL,
-            gateways=facts.gateways[:GATEWAYS_MAX],
+            gateways=info.gateways[:GATEWAYS_MAX],
             operators=[
                 OperatorSeen(node.digest, wall_s)
-                for node, wall_s in sorted(facts.operators.items(), key=lambda seen: -seen[1])[:OPERATORS_MAX]
+                for node, wall_s in sorted(info.operators.items(), key=lambda seen: -seen[1])[:OPERATORS_MAX]
             ],
             digests=self._digests(),
-            past_ms=facts.past_ms,
-            alerts=facts.alerts,
+            past_ms=info.past_ms,
+            alerts=info.alerts,
             detours=[node.digest for node in self._mesh.detours()],
-            load=facts.load,
+            load=info.load,
             disk=usage.disk,
             disk_free=usage.disk_free_bytes,
             coming=coming,
             left_over=self._left_over(),
             held=usage.held_bytes,
-            waiting=sorted({folder.waits_on[:ADDRESS_LETTERS_MAX] for folder in facts.folders if folder.waits_on})[
+            waiting=sorted({folder.waits_on[:ADDRESS_LENGTH_MAX] for folder in info.folders if folder.waits_on})[
                 :FOLDERS_MAX
             ],
         )
-        return facts.own_report
+        return info.own_report
 
-    def _gaps(self) -> list[BrokenLink]:
-        """Which reachable nodes do not hear each other."""
-        facts, alive = self._facts, self._mesh.alive()
-        told = {node: report for node, report in facts.reports.items() if node in alive}
-        unheard: dict[NodeId, set[NodeId]] = {facts.node: set()}
-        for node, report in told.items():
+    def _broken_links(self) -> list[BrokenLink]:
+        """Return the broken connections between nodes that this node can reach, according to their reports."""
+        info, alive = self._info, self._mesh.alive()
+        reports = {node: report for node, report in info.reports.items() if node in alive}
+        unheard: dict[NodeId, set[NodeId]] = {info.node: set()}
+        for node, report in reports.items():
             unheard[node] = {NodeId(silence.node) for silence in report.silences}
         return broken_links(unheard)
 
     async def status(self) -> NodeStatus:
-        """The current status."""
-        facts, consensus, layout = self._facts, self._consensus, self._members.layout
+        """Return the current status of this node, and of the cluster as this node sees it."""
+        info, consensus, layout = self._info, self._consensus, self._members.layout
         usage, pending = await self._store.usage(), await asyncio.to_thread(self._pending)
         counts = await asyncio.to_thread(self._catalog.counts) if self._catalog else None
-        reports = facts.all_reports()  # the room and the nodes of one answer are of one moment
+        reports = info.all_reports()  # read once, so that the free space and the node list are consistent
         room = await asyncio.to_thread(room_in, layout, reports)
-        seen, missing, named = self._seen(), self._gaps(), facts.names.in_text
+        health, missing, named = self._health(), self._broken_links(), info.names.in_text
         return NodeStatus(
-            node=str(facts.node),
-            cluster=str(facts.cluster),
-            name=facts.name,
+            node=str(info.node),
+            cluster=str(info.cluster),
+            name=info.name,
             version=__version__,
-            state=facts.state,
-            role=facts.role,
-            listen=facts.listen,
-            advertise=list(facts.advertise),
-            control=facts.control,
-            data_dir=str(facts.config.data_dir),
-            pid=facts.pid,
-            up_s=self._clock.now() - facts.ready_at,
-            health=seen.state,
-            reasons=seen.reasons,
+            state=info.state,
+            role=info.role,
+            listen=info.listen,
+            advertise=list(info.advertise),
+            control=info.control,
+            data_dir=str(info.config.data_dir),
+            pid=info.pid,
+            up_s=self._clock.now() - info.ready_at,
+            health=health.state,
+            reasons=health.reasons,
             copies=layout.wanted_copies(),
             wanted_copies=layout.copies,
             durable_copies=layout.durable_copies(),
@@ -267,13 +273,13 @@ class StatusSource:
             commit_index=consensus.commit_index if consensus else 0,
             applied_index=self._awaited or self.applied_index,
             voters=[voter.hex() for voter in self._voters],
-            **_of_files(counts),
+            **_file_counts(counts),
             chunks=usage.chunks,
             bytes=usage.stored_bytes,
             capacity=usage.capacity_bytes,
             free=usage.free_bytes,
-            durability=facts.config.durability,
-            recovery_confirmed=facts.recovery_confirmed,
+            durability=info.config.durability,
+            recovery_confirmed=info.recovery_confirmed,
             peers=[
                 self._peer(member, usage, reports.get(member.node), missing)
                 for member in layout.members
@@ -281,30 +287,30 @@ class StatusSource:
             ],
             gaps=[named(str(gap)) for gap in missing],
             transfers=self._transfers.listing(),
-            stored_bytes=facts.stored_bytes,
-            served_bytes=facts.served_bytes,
-            resync_length=facts.resync_length,
-            damaged=facts.damaged,
-            secret_epoch=facts.secret_epoch,
+            stored_bytes=info.stored_bytes,
+            served_bytes=info.served_bytes,
+            resync_length=info.resync_length,
+            damaged=info.damaged,
+            secret_epoch=info.secret_epoch,
             pending_free=pending,
-            copies_found=seen.report.copies_found,
-            under_chunks=seen.report.under_chunks,
-            under_bytes=seen.report.under_bytes,
-            absent_chunks=seen.report.absent_chunks,
-            lost_chunks=seen.report.lost_chunks,
-            repair=seen.report.repair,
-            vaults=seen.report.vaults,
-            health_age_s=seen.age_s,
+            copies_found=health.report.copies_found,
+            under_chunks=health.report.under_chunks,
+            under_bytes=health.report.under_bytes,
+            absent_chunks=health.report.absent_chunks,
+            lost_chunks=health.report.lost_chunks,
+            repair=health.report.repair,
+            vaults=health.report.vaults,
+            health_age_s=health.age_s,
             alarms=[named(text) for alarm in self._alarms for text in alarm()],
             repair_bytes_s=self._agreed.repair_bytes_s,
-            folders=facts.folders[:FOLDERS_MAX],
-            held=HeldHere(facts.hold_s, usage.held_chunks, usage.held_bytes),
+            folders=info.folders[:FOLDERS_MAX],
+            held=HeldHere(info.hold_s, usage.held_chunks, usage.held_bytes),
             room=room,
         )
 
     def _peer(self, member: Member, usage: Usage, report: NodeReport | None, missing: list[BrokenLink]) -> PeerStatus:
-        facts, consensus = self._facts, self._consensus
-        own = member.node == facts.node
+        info, consensus = self._info, self._consensus
+        own = member.node == info.node
         link = self._mesh.status(member.node)
         return PeerStatus(
             node=str(member.node),
@@ -312,7 +318,7 @@ class StatusSource:
             zone=member.zone,
             member_state=member.state,
             liveness="self" if own else link.state,
-            addresses=list(facts.advertise if own else self._mesh.addresses(member.node)),
+            addresses=list(info.advertise if own else self._mesh.addresses(member.node)),
             voter=member.node.digest in self._voters,
             leader=bool(consensus and consensus.leader == member.node),
             seen_s=0.0 if own else link.seen_s,
@@ -323,27 +329,27 @@ class StatusSource:
             free=usage.free_bytes if own else report.free if report else -1,
             applied=self.applied_index if own else report.applied if report else 0,
             version=__version__ if own else report.version if report else "",
-            up_s=self._clock.now() - facts.ready_at if own else report.started_s if report else 0.0,
+            up_s=self._clock.now() - info.ready_at if own else report.started_s if report else 0.0,
             sent_bytes=link.sent_bytes,
             received_bytes=link.received_bytes,
-            error="" if own else facts.names.in_text(link.error),
+            error="" if own else info.names.in_text(link.error),
             banned_s=0.0 if own else link.banned_s,
-            gateways=facts.gateways[:GATEWAYS_MAX] if own else report.gateways if report else [],
+            gateways=info.gateways[:GATEWAYS_MAX] if own else report.gateways if report else [],
             unheard_by=[
                 str(deaf)
                 for gap in missing
                 for deaf, unheard in ((gap.deaf, gap.unheard), (gap.unheard, gap.deaf))
                 if unheard == member.node and (gap.mutual or deaf == gap.deaf)
             ],
-            name=facts.names.label(member.node),
+            name=info.names.label(member.node),
             invited_by=str(member.invited_by or ""),
             via=str(link.via or ""),
-            load=facts.load if own else report.load if report else Load(),
+            load=info.load if own else report.load if report else Load(),
         )
 
 
-def _of_files(counts: Counts | None) -> dict[str, Any]:
-    """The fields of NodeStatus about files. None: the node has no catalog."""
+def _file_counts(counts: Counts | None) -> dict[str, Any]:
+    """Return the fields of NodeStatus that count files. `counts` is None on a node without a catalog."""
     return {
         "keys": counts.files if counts else 0,
         "versions": counts.versions - counts.hidden if counts else 0,
@@ -352,12 +358,12 @@ def _of_files(counts: Counts | None) -> dict[str, Any]:
     }
 
 
-Listed = TypeVar("Listed")
+Item = TypeVar("Item")
 WATCH_INTERVAL_S_MIN, WATCH_INTERVAL_S_MAX = 0.1, 60.0
 
 
 class StatusApi:
-    """Handlers for status, peers, transfers and watching."""
+    """Handles clients' requests to get the status, list the peers, cancel a transfer and watch for events."""
 
     def __init__(
         self,
@@ -369,8 +375,8 @@ class StatusApi:
         operators: Callable[[], list[OperatorStatus]] = list,
         missed: Callable[[int], AsyncGenerator[KeyChanged, None]] | None = None,
     ) -> None:
-        """`missed`: the changes of keys since a version."""
-        self._status, self._events, self._transfers, self._facts = status, events, transfers, facts
+        """`missed(since)` yields the changes of keys after the version number `since`, for a watcher that resumes."""
+        self._status, self._events, self._transfers, self._info = status, events, transfers, facts
         self._operators, self._missed = operators, missed
 
     @answers(GetStatus)
@@ -384,33 +390,33 @@ class StatusApi:
     @answers(CancelTransfer)
     async def _cancel_transfer(self, exchange: Exchange, request: CancelTransfer) -> None:
         if not self._transfers.cancel(request.id):
-            raise NotFound(f"no transfer {request.id!r} is under way")
+            raise NotFound(f"no transfer {request.id!r} is in progress")
 
     @staticmethod
-    async def _list_client(exchange: Exchange, what: Listed, among: list[Listed]) -> None:
-        """List what a client does until it watches no longer."""
-        among.append(what)
+    async def _register_client(exchange: Exchange, item: Item, registry: list[Item]) -> None:
+        """Keep `item`, a client's gateway address or synced folder, in `registry` until the client stops watching."""
+        registry.append(item)
         try:
             await exchange.event(WatchStarted())
             await asyncio.Event().wait()
         finally:
-            among.remove(what)
+            registry.remove(item)
 
     @answers(Watch)
     async def _watch(self, exchange: Exchange, request: Watch) -> None:
         if request.gateway:
-            await self._list_client(exchange, request.gateway[:ADDRESS_LETTERS_MAX], self._facts.gateways)
+            await self._register_client(exchange, request.gateway[:ADDRESS_LENGTH_MAX], self._info.gateways)
         if request.folder.path:
-            await self._list_client(exchange, request.folder, self._facts.folders)
-        # in this order NaN becomes the minimum
+            await self._register_client(exchange, request.folder, self._info.folders)
+        # With the arguments in this order, NaN becomes the minimum.
         interval = min(max(WATCH_INTERVAL_S_MIN, request.interval_s), WATCH_INTERVAL_S_MAX)
         quiet = min(max(0.0, request.quiet_s), WATCH_INTERVAL_S_MAX)
         past = [*self._events.past] if request.recorded else []
         subscription = self._events.subscribe()
         try:
             await exchange.event(WatchStarted())
-            told = await self._status()
-            await exchange.event(StatusReported(told))
+            last_sent = await self._status()
+            await exchange.event(StatusReported(last_sent))
             for recorded in past:
                 await exchange.event(recorded)
             since = request.since
@@ -420,8 +426,8 @@ class StatusApi:
                         await exchange.event(change)
                         since = change.entry.version
             loop = asyncio.get_running_loop()
-            told_at = loop.time()
-            due = told_at + interval
+            sent_at = loop.time()
+            due = sent_at + interval
             while True:
                 event: Message | None = None
                 if loop.time() < due:
@@ -431,9 +437,9 @@ class StatusApi:
                 if event is None:
                     status, now = await self._status(), loop.time()
                     due = now + interval
-                    if now < told_at + quiet and comparable(status) == comparable(told):
+                    if now < sent_at + quiet and comparable(status) == comparable(last_sent):
                         continue
-                    told, told_at, event = status, now, StatusReported(status)
+                    last_sent, sent_at, event = status, now, StatusReported(status)
                 if not (isinstance(event, KeyChanged) and 0 < event.entry.version <= since):
                     await exchange.event(event)
         finally:
@@ -441,10 +447,9 @@ class StatusApi:
 
 
 def comparable(status: NodeStatus) -> NodeStatus:
-    """The status without values that change all the time, such as running times. Equal results mean that nothing
-    happened.
+    """Return `status` without the values that change constantly, such as uptimes, so that two can be compared.
 
-    The time since a peer was last heard stays if it is not up: people watch it.
+    The time since a peer was last seen is kept if the peer is not up, because users watch that value.
     """
     peers = [
         msgspec.structs.replace(
@@ -466,10 +471,10 @@ BAN_S_MIN = 1.0
 
 
 class LinksApi:
-    """Handlers for clients that control this node's links: disconnect, ban and allow a peer, on vaults too.
+    """Handles clients' requests to disconnect, ban and unban a peer of this node. Vaults have it too.
 
-    A ban applies to this node only and is kept in memory. It ends with its time, with `allow`, or with the process.
-    docs/decisions/0063 explains this.
+    A ban applies only to this node and is kept in memory. It ends when it expires, with `allow`, or when the process
+    exits. docs/decisions/0063 gives the reasons.
     """
 
     def __init__(self, context: NodeContext) -> None:
@@ -480,17 +485,17 @@ class LinksApi:
     async def _disconnect(self, exchange: Exchange, request: DisconnectPeer) -> None:
         node = self._peer(request.node)
         if self._mesh.link(node) is None:
-            raise NotFound(f"there is no link to {node.short}: {self._mesh.why_down(node)}")
-        self._mesh.disconnect(node, "disconnected on request; it is dialled again")
-        self._events.record("info", f"the link to {node.short} was closed on request")
+            raise NotFound(f"there is no connection to {node.short}: {self._mesh.why_down(node)}")
+        self._mesh.disconnect(node, "disconnected on request; reconnecting")
+        self._events.record("info", f"the connection to {node.short} was closed on request")
 
     @answers(BanPeer)
     async def _ban(self, exchange: Exchange, request: BanPeer) -> None:
         node = self._peer(request.node)
         if not BAN_S_MIN <= request.for_s <= BAN_S_MAX:  # also refuses NaN
             raise InvalidInput(
-                f"a ban lasts {BAN_S_MIN:g} to {BAN_S_MAX:g} s (a day), not {request.for_s:g} s; to exclude a node for"
-                " good, use 'dfs-core remove'"
+                f"a ban can last {BAN_S_MIN:g} to {BAN_S_MAX:g} s (a day), not {request.for_s:g} s; to exclude a node"
+                " permanently, use 'dfs-core remove'"
             )
         self._check_majority(node)
         self._mesh.ban(node, request.for_s)
@@ -502,10 +507,10 @@ class LinksApi:
         if not self._mesh.status(node).banned_s:
             raise NotFound(f"{node.short} is not banned on this node")
         self._mesh.ban(node, 0.0)
-        self._events.record("info", f"the ban of {node.short} on this node was ended on request")
+        self._events.record("info", f"the ban of {node.short} on this node was lifted on request")
 
     def alarms(self) -> list[str]:
-        """The bans in force and their remaining time, for `status`."""
+        """Return an alarm for each active ban, with its remaining time, for `dfs-core status`."""
         bans = [(member.node, self._mesh.status(member.node).banned_s) for member in self._members.layout.members]
         return [
             advised(
@@ -520,26 +525,28 @@ class LinksApi:
     def _peer(self, text: str) -> NodeId:
         node = NodeId.parse(text)
         if node == self._node:
-            raise InvalidInput("a node has no link to itself")
+            raise InvalidInput("a node has no connection to itself")
         member = self._members.member(node)
         if member is None or not member.listed or member.role == "operator":
             raise NotFound(f"{node.short} is not a node of this cluster; 'dfs-core peers' lists them")
         return node
 
     def _voters(self) -> frozenset[NodeId]:
-        """The voters. A vault follows no log: it takes all full nodes as voters."""
+        """Return the Raft voters. A vault does not follow the log, so it assumes that all full nodes vote."""
         if self._consensus is not None:
             return frozenset(NodeId(voter) for voter in self._consensus.configuration.voters)
         return frozenset(m.node for m in self._members.layout.members if m.listed and m.role == "full")
 
     def _check_majority(self, node: NodeId) -> None:
-        """Refused: without `node`, this node could not reach a majority of the voters."""
+        """Raise Refused if this node could not reach a majority of the voters after banning `node`."""
         voters = self._voters()
-        near = {peer for peer in self._mesh.alive() if not self._mesh.status(peer).banned_s} - {node} | {self._node}
-        left, needed = len(near & voters), len(voters) // 2 + 1
+        reachable = {peer for peer in self._mesh.alive() if not self._mesh.status(peer).banned_s} - {node} | {
+            self._node
+        }
+        left, needed = len(reachable & voters), len(voters) // 2 + 1
         if node in voters and left < needed:
             raise Refused(
                 "majority",
-                f"without {node.short}, this node reaches only {left} of {len(voters)} voters and needs {needed}: "
+                f"without {node.short}, this node would reach only {left} of {len(voters)} voters and needs {needed}: "
                 "start the others first",
             )

@@ -1,4 +1,4 @@
-"""The worlds of `tests.world`; `node` and `client` are those of `own_world`."""
+"""Fixtures for the server tests. `node` and `client` belong to `own_world` (see `tests.world`)."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,7 +18,7 @@ PAUSES = (
     "replication.workers.audit.PULL_S",
     "replication.workers.audit.SETTLE_S",
     "replication.workers.gc.STEP_S",
-    "server.api.reservations.LOOK_S",
+    "server.api.reservations.POLL_INTERVAL_S",
     "server.api.reservations.WAIT_S",
     "server.members.heartbeat.PING_INTERVAL_S",
     "server.maintenance.chunk_service.LOOK_S",
@@ -29,7 +29,7 @@ PAUSES = (
 
 @pytest.fixture
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What nodes do every second, or after some seconds, they do at once."""
+    """Shorten the intervals of periodic work from seconds to 0.1 s."""
     for name in PAUSES:
         monkeypatch.setattr(f"dfs_core.{name}", 0.1)
 
@@ -51,7 +51,7 @@ def clock() -> ManualClock:
 
 @pytest.fixture
 def state(tmp_path: Path) -> Iterator[NodeState]:
-    """What a node remembers."""
+    """An empty state.sqlite of a node."""
     made = NodeState(tmp_path / "state.sqlite")
     yield made
     made.close()

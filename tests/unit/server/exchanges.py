@@ -1,4 +1,4 @@
-"""One request as a handler sees it, without a link; its answer is recorded."""
+"""A fake exchange for calling a request handler without a connection. It records the response."""
 
 from dataclasses import dataclass, field
 
@@ -21,7 +21,7 @@ class FakeLink:
 
 @dataclass
 class FakeExchange:
-    """A request with its answer, which is that of the link if the handler gives none."""
+    """A request and its response. As on a real link, the response is `Done` if the handler sends none."""
 
     request: msgspec.Struct
     link: FakeLink = field(default_factory=FakeLink)
@@ -32,7 +32,7 @@ class FakeExchange:
 
 
 async def ask(part: object, request: Message, link: FakeLink | None = None) -> Message:
-    """What a part of a node answers."""
+    """Call the handler that `part` has for `request`, and return its response."""
     exchange = FakeExchange(request, link or FakeLink())
     await handlers_of(part)[type(request)](exchange)
     return exchange.answer

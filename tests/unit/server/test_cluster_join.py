@@ -1,4 +1,4 @@
-"""Founding a cluster, and joining it over TLS, as `dfs-core init` and `dfs-core join` do it."""
+"""Creating a cluster and joining it over TLS, as `dfs-core init` and `dfs-core join` do."""
 
 import asyncio
 import os
@@ -196,7 +196,7 @@ async def test_an_answer_with_another_role_than_invited_is_refused(world, tmp_pa
         await joined(await invited(world, "vault"), tmp_path / "vault")
 
 
-async def test_a_new_cluster_is_as_it_was_founded(tmp_path):
+async def test_a_new_cluster_has_the_settings_given_to_init(tmp_path):
     how = {"zone": "attic", "capacity": GIB, "copies": 2, "settings": {"out_ms": 15_000}}
     founded = await asyncio.to_thread(init, tmp_path, listen="127.0.0.1:0", **how)
     async with Node(NodeConfig.load(tmp_path)) as node, Client.connect(str(node.ready_line["control"])) as client:
@@ -210,7 +210,7 @@ async def test_a_new_cluster_is_as_it_was_founded(tmp_path):
         assert stat.S_IMODE(secret.stat().st_mode) == 0o600
 
 
-def test_founding_overwrites_nothing(tmp_path):
+def test_init_overwrites_nothing(tmp_path):
     init(tmp_path / "node", capacity=GIB)
     (tmp_path / "photo.jpg").write_bytes(b"mine")
     before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}

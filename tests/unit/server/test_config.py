@@ -19,7 +19,7 @@ def no_settings_around(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(f"DFS_{item.name.upper()}", raising=False)
 
 
-def test_what_no_file_sets_has_its_default(tmp_path):
+def test_settings_that_are_not_set_have_their_defaults(tmp_path):
     assert NodeConfig.load(tmp_path) == NodeConfig(tmp_path)
     assert NodeConfig.load(tmp_path / "not there yet").durability == "durable"
     (tmp_path / "node.toml.copy").write_bytes(b'mdns = "off"\nlisten = "127.0.0.1:7421"\n')
@@ -27,7 +27,7 @@ def test_what_no_file_sets_has_its_default(tmp_path):
     assert NodeConfig.load(tmp_path).listen == "0.0.0.0:7420", "the setting was removed"
 
 
-def test_the_command_line_wins_over_the_environment_and_that_over_the_file_and_errors_name_them(tmp_path, monkeypatch):
+def test_options_override_the_environment_which_overrides_the_file_and_errors_name_the_source(tmp_path, monkeypatch):
     (tmp_path / CONFIG_NAME).write_text('listen = "127.0.0.1:1"\nname = "file"\n')
     assert NodeConfig.load(tmp_path).listen == "127.0.0.1:1"
     monkeypatch.setenv("DFS_LISTEN", "127.0.0.1:2")
@@ -58,9 +58,9 @@ def test_the_command_line_wins_over_the_environment_and_that_over_the_file_and_e
         ("advertise = [1]", "advertise"),
         ('durability = "fast"', "fast"),
         ("durability = true", "durability"),
-        (r'name = "two\nlines"', "a name has"),
+        (r'name = "two\nlines"', "a name must be"),
         ("bootstrap = {}", "bootstrap"),
-        ('bootstrap = ["a:1"]\nbootstrap = ["b:1"]', r"a setting stands there twice.*\(at line 2"),
+        ('bootstrap = ["a:1"]\nbootstrap = ["b:1"]', r"a setting appears twice.*\(at line 2"),
     ],
 )
 def test_a_file_with_an_error_is_refused_with_its_name(tmp_path, content, words):
@@ -77,7 +77,7 @@ def test_a_list_is_a_list_in_the_file_and_has_commas_in_the_environment(tmp_path
     assert NodeConfig.load(tmp_path).bootstrap == ("10.0.0.2:7420", "10.0.0.3:7420")
 
 
-def test_a_file_may_have_a_byte_order_mark_windows_line_ends_and_a_hole_behind_it(tmp_path):
+def test_a_file_may_have_a_byte_order_mark_windows_line_ends_and_trailing_zeros(tmp_path):
     (tmp_path / CONFIG_NAME).write_bytes("name = 'küche'\r\nmdns = 'off'\r\n".encode("utf-8-sig"))
     assert NodeConfig.load(tmp_path).name == "küche"
     lengthen(tmp_path / CONFIG_NAME)
@@ -101,7 +101,7 @@ def test_a_config_made_by_hand_may_have_a_single_address_and_text_as_a_path_and_
 
 @pytest.mark.parametrize("copy", ["identity/node.toml", "node.toml.copy"])
 @pytest.mark.parametrize("damaged", [None, b"", b"\0\0\0", b'listen = "127.0.0.1:7', *KINDS])
-def test_a_lost_or_damaged_file_does_not_open_the_node_to_all(tmp_path, damaged, copy):
+def test_a_lost_or_damaged_file_does_not_make_the_node_listen_on_all_interfaces(tmp_path, damaged, copy):
     (tmp_path / "identity").mkdir()
     (tmp_path / copy).write_bytes(b'listen = "127.0.0.1:7421"\n')
     if isinstance(damaged, str):

@@ -1,4 +1,4 @@
-"""A start makes the databases that are missing; a catalog that differs from the others' is noticed."""
+"""A start rebuilds missing databases, and a catalog that differs from those of other nodes is detected."""
 
 import shutil
 from contextlib import closing, contextmanager
@@ -20,7 +20,7 @@ from dfs_core.replication.log.start_counter import StartCounter
 from dfs_core.server.db_repair import (
     NEXT_NAME,
     REPAIRS_MAX,
-    WITHIN_S,
+    REPAIRS_WINDOW_S,
     CatalogWanted,
     Repairs,
     StartAgain,
@@ -114,8 +114,8 @@ def test_a_log_that_is_lost_twice_begins_in_an_unused_term(folder, interrupted):
 
 
 @pytest.mark.parametrize("voters", [[ME], [ME, OTHER]], ids=["the only voter", "one of two"])
-def test_a_node_that_votes_alone_keeps_the_entries_behind_damage(tmp_path, voters):
-    """Nobody else has them, and after a power cut the catalog may lack them."""
+def test_a_sole_voter_salvages_the_entries_after_the_damage(tmp_path, voters):
+    """No other node has these entries, and after a power cut the catalog may lack them."""
     entries = [LogEntry(index, 1, NOOP) for index in range(1, 40)]
     kept, killed = tmp_path / "kept", tmp_path / "killed"
     kept.mkdir()
@@ -155,7 +155,7 @@ def test_a_missing_catalog_is_made_from_a_complete_log(folder):
         assert (applier.applied_index, log.load(0).last_index) == (0, 5)
 
 
-def test_a_missing_catalog_whose_entries_were_cut_off_must_come_from_another_node(folder):
+def test_a_missing_catalog_whose_entries_were_compacted_must_come_from_another_node(folder):
     log = LogStore(folder / "log.sqlite")
     log.cut(3)
     log.close()
@@ -167,7 +167,7 @@ def test_a_missing_catalog_whose_entries_were_cut_off_must_come_from_another_nod
         remove(folder, "log")
 
 
-def test_a_term_that_cannot_be_counts_as_damage(folder):
+def test_an_impossibly_high_term_counts_as_damage(folder):
     log = LogStore(folder / "log.sqlite")
     log.save(HardState(3 + TERM_JUMP_MAX, None), [])
     with pytest.raises(FileDamaged, match="cannot be"):
@@ -187,7 +187,7 @@ def test_a_damaged_file_is_kept_and_a_failing_disk_ends_the_node(folder):
     assert len(list((folder / "quarantine").iterdir())) >= REPAIRS_MAX
     with pytest.raises(StoreError, match="disk is failing"):
         repairs.prepare(damage)
-    now = WITHIN_S
+    now = REPAIRS_WINDOW_S
     repairs.prepare(damage)
     with pytest.raises(FileDamaged):
         repairs.prepare(FileDamaged(str(folder / "other.sqlite"), "a page"))
@@ -265,7 +265,7 @@ async def test_a_node_that_agrees_with_the_others_or_most_of_them_reads_no_rows(
     assert bench.checks == 0
 
 
-async def test_a_node_that_differs_from_most_others_is_wrong_and_if_made_again_it_has_another_log(bench):
+async def test_a_node_that_differs_from_most_others_is_wrong_and_if_a_rebuild_does_not_help_its_log_differs(bench):
     with pytest.raises(FileDamaged, match="2 nodes have other rows after log entry 7"):
         await bench.told(b"x", b"x")
     (alarm,) = await bench.told(b"x", b"x", index=8)

@@ -103,7 +103,7 @@ def test_a_vault_names_full_nodes_that_can_answer():
     ]
     members = MemberList(MembersKnown(1, 3, records))
     assert ask_elsewhere(facts, members) == (
-        "n4 is a vault: it holds encrypted chunks only; ask a full node"
+        "n4 is a vault: it holds only encrypted chunks; use a full node"
         f" ({'61' * 6} at 10.0.0.0:7420, {'62' * 6} at 10.0.0.1:7420)"
     )
     facts.role = "full"

@@ -1,4 +1,4 @@
-"""Clients that watch a node hear of what it does, and of each key that changes."""
+"""Clients that watch a node receive its events, including one for each key that changes."""
 
 import asyncio
 import logging
@@ -64,14 +64,14 @@ async def test_a_recorded_line_goes_to_the_log_and_all_watchers(bus, caplog, lev
     assert (line.name, line.levelname, line.message) == (EventBus.__module__, level.upper(), "100 % is no format")
 
 
-async def test_watchers_hear_of_new_removed_and_purged_keys(world):
+async def test_watchers_are_notified_of_new_removed_and_purged_keys(world):
     key = world.key("a")
     async with aclosing(world.client.watch(60)) as events:
         assert await anext(events)
         changes = (event.entry async for event in events if isinstance(event, KeyChanged))
         stored = await world.client.store(key, b"one")
         found = [await anext(changes)]
-        for purge in (False, True):  # each after the event of the one before: nobody hears of a version that is gone
+        for purge in (False, True):  # wait for each event: a version that is already gone causes none
             await world.client.remove(key, purge=purge)
             found.append(await anext(changes))
     assert {entry.key for entry in found} == {key}

@@ -1,4 +1,4 @@
-"""Storing and retrieving files for clients, running transfers, and the events about them."""
+"""Clients' uploads and downloads, the tracking of transfers, and their events."""
 
 import asyncio
 import os
@@ -35,7 +35,7 @@ def small(world, name, content=b"tea", **changed):
 
 
 async def transfers_of(world):
-    """What the node says of the transfers of this test, first those under way."""
+    """Return the transfers of this test as the node lists them, active ones first."""
     return [one for one in (await world.client.status()).transfers if one.key.startswith(world.key())]
 
 
@@ -158,7 +158,7 @@ async def test_a_transfer_of_many_files_is_named_after_their_folder(world):
         assert (await transfers_of(world))[0].key == world.key(folder)
 
 
-async def test_parts_of_a_file_and_mere_looks_at_it_are_no_transfers(world):
+async def test_small_range_reads_and_metadata_lookups_are_not_listed_as_transfers(world):
     client, key, data = world.client, world.key("a"), os.urandom(2 * CHUNK)
     stored = await client.store(key, data)
     for start, end in ((5, 10), (CHUNK - 1, CHUNK + 1), (7, 7), (0, 0)):
@@ -173,7 +173,7 @@ async def test_parts_of_a_file_and_mere_looks_at_it_are_no_transfers(world):
 
 
 @pytest.mark.parametrize("client_gone", [True, False])
-async def test_a_cancelled_transfer_ends_at_once_and_a_client_that_is_still_there_is_told(world, client_gone):
+async def test_a_cancelled_transfer_ends_immediately_and_a_connected_client_is_notified(world, client_gone):
     client, key = world.client, world.key("a")
 
     async def retrieve():
@@ -235,7 +235,7 @@ def opened(folder):
     return [path for path in paths if path.startswith(f"{folder}/")]
 
 
-async def test_a_file_that_changes_during_the_store_is_not_stored_and_one_that_grows_with_its_first_length(world, file):
+async def test_a_file_that_changes_during_the_upload_fails_and_one_that_grows_keeps_its_first_size(world, file):
     def rewrite(done):
         with file.open("r+b") as changing:
             changing.write(os.urandom(100))
@@ -378,8 +378,8 @@ async def test_ended_transfers_have_their_mean_rate_their_size_or_their_reason_a
     assert not transfers.cancel(ended[0].id) and not transfers.cancel("nonsense")
 
 
-async def test_small_files_that_a_program_stores_at_the_same_time_are_written_together(world, monkeypatch):
-    """Each size up to the limit of short requests, right above that of files in the catalog."""
+async def test_small_files_that_a_program_stores_at_the_same_time_are_batched(world, monkeypatch):
+    """Covers sizes from just above the limit for inline files up to the limit for batched requests."""
     together = AsyncMock(side_effect=batch_writer.store_together)
     monkeypatch.setattr(batch_writer, "store_together", together)
     for size in (INLINE_BYTES_MAX + 1, SHORT_BYTES):

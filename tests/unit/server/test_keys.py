@@ -128,7 +128,7 @@ async def test_keys_are_listed_once_in_order_on_all_pages(world, monkeypatch):
 
 @pytest.mark.parametrize("kept", [0, 8192])
 async def test_each_listing_has_the_hashes_and_attributes_of_the_current_versions(world, monkeypatch, kept):
-    monkeypatch.setattr(keys_api, "OPENED_KEPT", kept)
+    monkeypatch.setattr(keys_api, "CACHED_HEADS_MAX", kept)
     sizes = {"a": 0, "b": 1, "c": 4000, "d": 2 * CHUNK}
     contents = {world.key(name): name.encode() * size for name, size in sizes.items()}
     for turn in range(3):
@@ -206,7 +206,7 @@ async def test_any_version_is_copied_and_only_the_current_one_moved(world):
     assert (await world.client.page_history(a)).entries[0].version == restored.version
 
 
-async def test_what_cannot_be_meant_is_refused(world):
+async def test_invalid_requests_are_refused(world):
     await world.put("a")
     client, key = world.client, world.key("a")
     calls = [
@@ -248,7 +248,7 @@ async def test_without_a_leader_answers_are_marked_as_stale(world, tmp_path):
         assert await stale() == [True] * 7
 
 
-async def test_who_is_patient_gets_the_answer_of_a_leader_that_is_elected_or_far(world):
+async def test_a_patient_listing_waits_for_a_new_or_high_latency_leader(world):
     with world.without_leader() as asked:
         for patient in (False, True):
             asked.side_effect = [False, False, True]
@@ -271,7 +271,7 @@ async def test_without_a_leader_nothing_is_copied_and_no_folder_removed(world):
 
 
 @pytest.mark.parametrize(("stored", "typed"), [(COMPOSED, DECOMPOSED), (DECOMPOSED, COMPOSED)])
-async def test_a_key_in_another_normal_form_is_found_by_every_verb(world, stored, typed):
+async def test_a_key_in_another_normal_form_is_found_by_every_command(world, stored, typed):
     client, copy, moved = world.client, world.key("copy"), world.key("moved")
     await world.put(stored, f"{stored}/1", f"{stored}/2", data=b"tea")
     stored, typed = world.key(stored), world.key(typed)
@@ -294,7 +294,7 @@ async def test_a_key_in_another_normal_form_is_found_by_every_verb(world, stored
         await client.page_history(typed)
 
 
-async def test_with_both_normal_forms_each_means_itself_also_if_a_removal_is_repeated(world, monkeypatch):
+async def test_if_both_normal_forms_exist_each_is_taken_literally_even_when_a_removal_is_retried(world, monkeypatch):
     """A Mac replaces a file by one whose name it spells in another way, and gets no answer to the removal."""
     both = [DECOMPOSED, f"{DECOMPOSED}/1"]
     await world.put(COMPOSED, f"{COMPOSED}/1", *both)
@@ -311,13 +311,13 @@ async def test_with_both_normal_forms_each_means_itself_also_if_a_removal_is_rep
     with pytest.raises(KeyNotFound):
         await world.client.move(one, world.key("moved"))
     assert await world.names() == both
-    monkeypatch.setattr(keys_api, "REPEATED_S", -1)  # later, it is no repetition
+    monkeypatch.setattr(keys_api, "RETRY_WINDOW_S", -1)  # later, it is no repetition
     assert [await removed(one), await removed(one, prefix=True)] == [[other], [f"{other}/1"]]
     for key in (one, other):  # what is purged cannot be restored: each means itself
         assert await removed(key, prefix=True, purge=True) == [f"{key}/1"]
 
 
-async def test_short_calls_that_wait_share_messages(own_world, monkeypatch):
+async def test_concurrent_small_calls_are_batched(own_world, monkeypatch):
     """And each caller gets its own answer, or its own error."""
     client, numbers = own_world.client, range(1, 41)
     await client.gather()
@@ -343,8 +343,8 @@ async def test_short_calls_that_wait_share_messages(own_world, monkeypatch):
 
 @pytest.mark.parametrize("gathers", [False, True])
 async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathers, monkeypatch):
-    """Unless so many are asked for at once that they do not fit into one message."""
-    monkeypatch.setattr(files_api, "AT_HAND_S", 30)  # however busy this machine is
+    """Unless one request has so many files that their contents do not fit in one message."""
+    monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 30)  # however busy this machine is
     client = own_world.client
     if gathers:
         await client.gather()
@@ -361,7 +361,7 @@ async def test_the_content_of_a_short_file_comes_with_its_entry(own_world, gathe
     assert sum(content != b"" for _, content in found) >= MESSAGE_BYTES_MAX // 2 // READ_BYTES
 
 
-async def test_keys_are_found_although_a_content_is_not_at_hand(world, monkeypatch):
+async def test_keys_are_found_although_a_content_is_slow_to_arrive(world, monkeypatch):
     """Because its holder is slow, or since others retrieve large files."""
     key, window = world.key("a"), world.node.full.reader.window
     await world.client.store(key, b"x" * 5000)
@@ -375,6 +375,6 @@ async def test_keys_are_found_although_a_content_is_not_at_hand(world, monkeypat
         yield
 
     monkeypatch.setattr(files_api, "read_together", hang)
-    monkeypatch.setattr(files_api, "AT_HAND_S", 0.01)
+    monkeypatch.setattr(files_api, "PREFETCH_TIMEOUT_S", 0.01)
     entry, content = await world.client.find(key, small=True)
     assert (entry.size, content) == (5000, b"")

@@ -1,4 +1,4 @@
-"""The load of the machine: measured from what the system counts, and told in steps."""
+"""The machine's load is computed from the system's counters and reported with hysteresis."""
 
 import sys
 from types import SimpleNamespace
@@ -14,7 +14,7 @@ MIB = 1 << 20
 
 
 class System:
-    """What psutil would say, with counters that the test moves on."""
+    """A fake psutil whose counters the test advances."""
 
     def __init__(self) -> None:
         self.cores = {"user": 5.0, "idle": 95.0, "iowait": 0.0, "guest": 3.0}
@@ -40,7 +40,7 @@ class System:
 
 
 @pytest.mark.parametrize(("listen", "received"), [("0.0.0.0:7420", 3 * MIB), ("127.0.0.1:7420", 9 * MIB)])
-def test_the_load_is_what_grew_since_the_last_look(monkeypatch, tmp_path, listen, received):
+def test_the_load_is_the_growth_of_the_counters_since_the_last_measurement(monkeypatch, tmp_path, listen, received):
     system, now = System(), 10.0
     monkeypatch.setitem(sys.modules, "psutil", system)
     monkeypatch.setattr(machine_load, "time", SimpleNamespace(process_time=lambda: now / 5))
@@ -65,7 +65,7 @@ def test_the_load_is_what_grew_since_the_last_look(monkeypatch, tmp_path, listen
     assert meter.measure(now) == Load()  # a system that does not tell ends no node
 
 
-def test_a_machine_that_only_breathes_always_tells_the_same():
+def test_small_fluctuations_do_not_change_the_reported_load():
     told, heard = -1, set()
     for measured in (4, 7, 3, 8, 5, 6, 3, 7):
         told = steady(told, measured, 5)

@@ -1,4 +1,4 @@
-"""A node as a whole, in a folder on disk or with its chunks in object storage, and a handler for every request."""
+"""A whole node, with its chunks on disk or in object storage. Each kind of request must have a handler."""
 
 import asyncio
 import json
@@ -29,7 +29,7 @@ async def config(tmp_path):
     return NodeConfig.load(tmp_path / "node")
 
 
-async def test_a_node_inside_a_program_stores_and_retrieves_also_after_its_folder_was_moved(config):
+async def test_a_node_inside_a_program_stores_and_retrieves_also_after_its_data_dir_was_moved(config):
     picture = os.urandom(3_000_000)
     async with Node(config) as node, Client.connect(str(node.ready_line["control"])) as client:
         stored = await node.store("picture_1.png", picture)
@@ -44,7 +44,7 @@ async def test_a_node_inside_a_program_stores_and_retrieves_also_after_its_folde
         assert await node.retrieve("picture_1.png") == picture
 
 
-async def test_an_incomplete_or_damaged_folder_is_refused_and_not_treated_as_empty(config):
+async def test_an_incomplete_or_damaged_data_dir_is_refused_and_not_treated_as_empty(config):
     """And it is released, so that the node can be started when all is there again."""
     folder, data = config.data_dir, os.urandom(3_000_000)
     async with Node(config) as node:
@@ -80,7 +80,7 @@ async def test_every_request_that_a_role_may_send_has_a_handler(config):
                 await asyncio.sleep(0)
                 asking.cancel()
                 (answer,) = await asyncio.gather(asking, return_exceptions=True)
-                if "this node does not answer" in str(answer):
+                if "this node does not handle" in str(answer):
                     without.add(type(message))
     assert without == {AskLane, Relay}, "`transport` answers these two"
 
@@ -111,7 +111,7 @@ async def test_only_chunks_are_in_object_storage(mounted, tmp_path):
         await Node(NodeConfig.load(folder)).start()
 
 
-def test_a_place_that_cannot_be_claimed_leaves_no_folder(mounted, tmp_path):
+def test_an_object_url_that_cannot_be_claimed_leaves_no_data_dir(mounted, tmp_path):
     address = f"file://{mounted}"
     with pytest.raises(InvalidInput, match="--capacity"):
         init(tmp_path / "one", listen=LISTEN, chunks=address)

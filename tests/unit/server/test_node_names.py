@@ -1,4 +1,4 @@
-"""A node announces its name, keeps those of others, and puts them into its texts."""
+"""A node announces its name, remembers the names of other nodes, and shows names in place of ids."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Requests that another real node sends: chunks, inventories, and what the copies of this node are asked for."""
+"""Requests from another real node: storing and fetching chunks, inventories, and notices about copies."""
 
 from contextlib import AsyncExitStack
 from unittest.mock import patch
@@ -84,7 +84,7 @@ async def test_chunks_are_on_disk_when_the_holder_answers(world, store):
     assert (after.stored_bytes - before.stored_bytes, after.served_bytes) == (13, before.served_bytes)
 
 
-async def test_a_holder_passes_on_what_it_is_asked_to(world, store):
+async def test_a_holder_forwards_chunks_on_request(world, store):
     owed = world.node.chunk_service.owed
     for request in (StoreChunk(TEA.digest, 3), StoreChunk(TEA.digest, 3, pass_on=True)):
         before = owed.length()
@@ -117,7 +117,7 @@ async def test_chunks_are_sent_whole_and_damaged_ones_never(world, store):
         await fetch(world, FetchChunk(addresses[2].digest))
 
 
-async def test_a_holder_says_what_it_has_and_reads_it_again_on_request(world, store):
+async def test_a_holder_reports_its_chunks_and_verifies_them_on_request(world, store):
     store.chunks |= {TEA: b"tea", MILK: b"rot"}
     none = Address.of(b"none").digest
     assert await ask(world, AskChunks(none + TEA.digest + none)) == ChunksHeld(b"\x00\x01\x00")
@@ -142,7 +142,7 @@ async def test_stalled_peers_leave_memory_for_others(world, store):
     await ask(world, StoreChunk(MILK.digest, 4), b"milk")
 
 
-async def test_the_inventory_is_told_once_and_a_bucket_from_the_last_known_chunk_on(world, store):
+async def test_the_inventory_is_sent_once_and_a_partition_from_the_last_known_chunk_on(world, store):
     known = await ask(world, AskInventory())
     assert known.counted
     assert (await ask(world, AskInventory(known.nonce, known.sequence))).buckets == b""
@@ -176,7 +176,7 @@ async def test_missing_and_misplaced_copies_are_noted_before_the_node_answers(wo
     assert (healing.owed.length(1, 1), healing.surplus.length) == (before + 1, released + 1)
 
 
-async def test_what_does_not_fit_together_is_refused_and_nothing_is_stored(world, store, monkeypatch):
+async def test_inconsistent_requests_are_refused_and_nothing_is_stored(world, store, monkeypatch):
     monkeypatch.setattr(gc_fence, "REACH_S", 0.01)
     too_many = bytes(32) * (max(ASK_CHUNKS_MAX, OWE_CHUNKS_MAX, CONFIRM_CHUNKS_MAX) + 1)
     refused: dict[type[DfsError], list[tuple[Message, bytes | None]]] = {

@@ -47,7 +47,7 @@ def test_a_repeated_warning_is_logged_every_ten_minutes_and_each_event():
 
 
 @pytest.mark.parametrize("is_stopped", [False, True])
-def test_on_a_full_disk_a_starting_node_uses_its_reserve_and_then_waits_for_room_or_its_end(
+def test_on_a_full_disk_a_starting_node_uses_its_reserve_and_then_waits_for_free_space_or_a_stop(
     tmp_path, monkeypatch, capfd, is_stopped
 ):
     start, starts = Node.start, count(1)

@@ -1,4 +1,4 @@
-"""Stores that do not fit, on a node with little room, and what cancelled and failed ones leave."""
+"""Uploads that do not fit on a nearly full node, and the chunks that cancelled or failed uploads leave behind."""
 
 import asyncio
 import os
@@ -19,14 +19,14 @@ from tests.world import CHUNK, status_when, until
 
 pytestmark = pytest.mark.usefixtures("hurried")
 
-ROOM = 20 * MIB
+CAPACITY = 20 * MIB
 
 
 async def fill(world):
-    """Leave the node little room, and wait until it knows. Few chunks fill it quickly."""
+    """Give the node a capacity that a few chunks fill, and wait until its status shows that."""
     await world.client.change_setting("chunk_bytes", MIB)
-    await world.client.change_layout(MemberChange(str(world.node.node_id), capacity=ROOM))
-    await status_when(world.client, lambda status: status.room.free_bytes <= ROOM)
+    await world.client.change_layout(MemberChange(str(world.node.node_id), capacity=CAPACITY))
+    await status_when(world.client, lambda status: status.room.free_bytes <= CAPACITY)
 
 
 def small(key, content):
@@ -38,7 +38,7 @@ def chunks(world):
 
 
 async def parts(size, first=b"", *, ends=False):
-    """So many bytes at once, and then few."""
+    """Yield this many bytes immediately, and then only a few."""
     yield first
     for _ in range(size // CHUNK):
         yield os.urandom(CHUNK)
@@ -49,18 +49,18 @@ async def parts(size, first=b"", *, ends=False):
 
 async def test_a_file_that_does_not_fit_is_refused_before_it_is_sent_or_ends_early_and_leaves_nothing(own_world):
     await fill(own_world)
-    with pytest.raises(NotEnoughCopies, match=r"21\.0 MiB do not fit: .* would be full, 1\.\d* MiB are missing"):
-        await own_world.client.store_stream(parts(MIB), "film", size=ROOM + MIB)
+    with pytest.raises(NotEnoughCopies, match=r"21\.0 MiB do not fit: .* would be full, 1\.\d* MiB more are needed"):
+        await own_world.client.store_stream(parts(MIB), "film", size=CAPACITY + MIB)
     assert not chunks(own_world)
-    with pytest.raises(NotEnoughCopies, match="the rest of it does not fit"):  # of unknown size
-        await own_world.client.store_stream(parts(2 * ROOM, ends=True), "film")
+    with pytest.raises(NotEnoughCopies, match="the rest of the upload does not fit"):  # of unknown size
+        await own_world.client.store_stream(parts(2 * CAPACITY, ends=True), "film")
     await until(lambda: not chunks(own_world))
-    await own_world.client.store("photo", os.urandom(ROOM * 9 // 10))
+    await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
 
 
-async def test_what_is_stored_already_needs_no_room(own_world):
+async def test_content_that_is_already_stored_needs_no_space(own_world):
     await fill(own_world)
-    film, photos = os.urandom(ROOM - 5 * MIB), [os.urandom(MIB) for _ in range(4)]
+    film, photos = os.urandom(CAPACITY - 5 * MIB), [os.urandom(MIB) for _ in range(4)]
     for folder in ("first", "again"):
         stored = await own_world.client.store_files([small(f"{folder}/{photo[:8].hex()}", photo) for photo in photos])
         assert not any(isinstance(each, DfsError) for each in stored)
@@ -71,29 +71,29 @@ async def test_what_is_stored_already_needs_no_room(own_world):
         await own_world.client.store_files([small(photo[:8].hex(), photo[::-1]) for photo in photos])
 
 
-async def test_the_last_room_is_promised_once(own_world):
+async def test_the_last_free_space_is_reserved_only_once(own_world):
     await fill(own_world)
-    first = asyncio.create_task(own_world.client.store_stream(parts(4 * MIB), "one", size=ROOM * 3 // 4))
+    first = asyncio.create_task(own_world.client.store_stream(parts(4 * MIB), "one", size=CAPACITY * 3 // 4))
     await until(lambda: bool(chunks(own_world)))
-    with pytest.raises(NotEnoughCopies, match="and other stores need 1"):
-        await own_world.client.store_stream(parts(MIB), "two", size=ROOM // 2)
+    with pytest.raises(NotEnoughCopies, match="and other uploads need 1"):
+        await own_world.client.store_stream(parts(MIB), "two", size=CAPACITY // 2)
     first.cancel()
     await asyncio.gather(first, return_exceptions=True)
-    await own_world.client.store("two", os.urandom(ROOM // 2))
+    await own_world.client.store("two", os.urandom(CAPACITY // 2))
 
 
-async def test_a_store_waits_while_what_a_cancelled_one_has_left_is_deleted(own_world, monkeypatch):
+async def test_an_upload_waits_while_the_chunks_of_a_cancelled_one_are_deleted(own_world, monkeypatch):
     known = FileWriter.known
     monkeypatch.setattr(FileWriter, "known", lambda self, found: time.sleep(0.5) or known(self, found))
     await fill(own_world)
-    first = asyncio.create_task(own_world.client.store_stream(parts(ROOM * 3 // 4), "one", size=ROOM * 7 // 8))
-    await until(lambda: chunks(own_world) > ROOM // MIB // 2)
+    first = asyncio.create_task(own_world.client.store_stream(parts(CAPACITY * 3 // 4), "one", size=CAPACITY * 7 // 8))
+    await until(lambda: chunks(own_world) > CAPACITY // MIB // 2)
     first.cancel()
     await until(lambda: own_world.node.full.writer.is_discarding)
-    await own_world.client.store("two", os.urandom(ROOM * 3 // 4))
+    await own_world.client.store("two", os.urandom(CAPACITY * 3 // 4))
 
 
-async def test_a_store_that_does_not_fit_names_first_whom_to_start(own_world):
+async def test_an_upload_that_does_not_fit_first_names_the_nodes_to_start(own_world):
     """Also if the cluster does not wait for that node any more."""
     vault = await own_world.join("vault")
     await until(lambda: vault.node_id in own_world.node.full.context.peers.alive())
@@ -106,25 +106,25 @@ async def test_a_store_that_does_not_fit_names_first_whom_to_start(own_world):
     await context.consensus.propose(SetMember(bytes(16), vault.node_id.digest, state="out"))
     await until(lambda: len(context.members.layout.storing()) == 1)
     with later, pytest.raises(NotEnoughCopies, match=f"→ start {own_world.node.in_text(vault.node_id.short)}, or"):
-        await own_world.client.store_stream(parts(MIB), "film", size=2 * ROOM)
+        await own_world.client.store_stream(parts(MIB), "film", size=2 * CAPACITY)
 
 
 async def begin(world, count, first=b""):
-    """Cancel a store when the node has so many chunks."""
-    storing = asyncio.create_task(world.client.store_stream(parts(ROOM * 3 // 4, first), "film"))
+    """Cancel an upload once the node has this many chunks."""
+    storing = asyncio.create_task(world.client.store_stream(parts(CAPACITY * 3 // 4, first), "film"))
     await until(lambda: chunks(world) >= count or storing.done())
     storing.cancel()
     await asyncio.gather(storing, return_exceptions=True)
 
 
-async def test_a_cancelled_store_leaves_its_room_to_others(own_world):
-    """Until somebody needs it, the same store can be repeated without sending its chunks again."""
+async def test_a_cancelled_upload_frees_its_space_for_others(own_world):
+    """Until the space is needed, the upload can be repeated without sending its chunks again."""
     held = own_world.chunks[own_world.node.node_id]
     await fill(own_world)
-    await begin(own_world, ROOM // MIB // 2)
+    await begin(own_world, CAPACITY // MIB // 2)
     assert held.chunks
-    await status_when(own_world.client, lambda status: 0.9 * ROOM < status.room.free_bytes <= ROOM)
-    await own_world.client.store("photo", os.urandom(ROOM * 9 // 10))
+    await status_when(own_world.client, lambda status: 0.9 * CAPACITY < status.room.free_bytes <= CAPACITY)
+    await own_world.client.store("photo", os.urandom(CAPACITY * 9 // 10))
 
 
 async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world):
@@ -138,7 +138,7 @@ async def test_chunks_that_were_part_of_a_file_stay_for_the_grace_time(own_world
     await until(lambda: set(held) == old)
 
 
-async def test_what_many_failed_stores_have_left_is_not_remembered(own_world, monkeypatch):
+async def test_the_chunks_of_many_failed_uploads_are_not_remembered(own_world, monkeypatch):
     monkeypatch.setattr(aborted_uploads, "KEPT_MAX", 1)
     held = own_world.chunks[own_world.node.node_id].chunks
     await begin(own_world, 10)

@@ -1,4 +1,4 @@
-"""Functions for object storage on a running node: conditions, attributes, folder listings, cheap look-ups."""
+"""The node's support for S3: conditional writes, attributes, folder listings and cheap lookups."""
 
 import asyncio
 from unittest.mock import Mock
@@ -28,7 +28,7 @@ from ..client.conftest import Watcher
 
 
 @pytest.mark.parametrize("size", [3, 3 * CHUNK])
-async def test_a_store_replaces_only_the_version_that_it_expects(world, tmp_path, size):
+async def test_an_upload_replaces_only_the_version_that_it_expects(world, tmp_path, size):
     client, key = world.client, world.key("key")
     first = await client.store(key, b"a" * size, expects=0)
     (tmp_path / "b").write_bytes(b"b" * size)
@@ -46,7 +46,7 @@ async def test_a_store_replaces_only_the_version_that_it_expects(world, tmp_path
     assert await client.retrieve(key) == b"f" * size
 
 
-async def test_of_concurrent_stores_that_expect_no_version_and_of_concurrent_moves_one_succeeds(world):
+async def test_of_concurrent_uploads_that_expect_no_version_and_of_concurrent_moves_one_succeeds(world):
     client, key = world.client, world.key("key")
     stores = [client.store(key, b"%d" % number, expects=0) for number in range(20)]
     outcomes = await asyncio.gather(*stores, return_exceptions=True)
@@ -81,7 +81,7 @@ async def test_attributes_are_kept_with_the_version(world, size):
         await client.store(key, b"a", attributes={"note": "x" * 16_384})
 
 
-async def test_the_first_attributes_raise_the_level(own_world):
+async def test_the_first_attributes_raise_the_feature_level(own_world):
     client = own_world.client
     catalog = own_world.node.full.catalog
     await client.store("plain", b"tea", expects=0)
@@ -184,8 +184,8 @@ RULE = (
 )
 
 
-async def test_files_of_the_shell_are_locked_as_the_bucket_says(own_world):
-    """An endpoint chooses the lock of what it stores."""
+async def test_files_stored_without_the_gateway_get_the_default_retention(own_world):
+    """The S3 gateway chooses the lock of its own uploads."""
     here = own_world.client
     for key in ("free/a", "free/b"):
         await here.store(key, b"x")

@@ -1,4 +1,4 @@
-"""What a node says of itself and of the others, what it tells those who watch it, and bans of peers."""
+"""A node's status and list of peers, the events that it sends to watchers, and bans of peers."""
 
 import asyncio
 import os
@@ -193,17 +193,17 @@ async def test_a_peer_is_disconnected_or_banned_for_a_time_and_allowed_again(own
     await recorded(watcher, "is banned on this node for 60 s")
     (alarm,) = (await client.status()).alarms
     assert "is banned on this node for another" in alarm and "peers allow" in alarm
-    with pytest.raises(NotFound, match="no link to"):
+    with pytest.raises(NotFound, match="no connection to"):
         await client.disconnect_peer(node)
     await client.ban_peer(node, 500.0)
     assert (await client.status()).alarms[0].count("for another 8 min")
     await client.allow_peer(node)
-    await recorded(watcher, "was ended on request")
+    await recorded(watcher, "was lifted on request")
     assert (await client.status()).alarms == []
     with pytest.raises(NotFound, match="not banned"):
         await client.allow_peer(node)
     for for_s in (0.0, 0.5, -1.0, BAN_S_MAX + 1, float("nan"), float("inf")):
-        with pytest.raises(InvalidInput, match="a ban lasts 1 to 86400 s"):
+        with pytest.raises(InvalidInput, match="a ban can last 1 to 86400 s"):
             await client.ban_peer(node, for_s)
     operator = await asyncio.to_thread(join, (await client.invite("operator")).line, own_world.place / "operator")
     wrong = {str(own_world.node.node_id): InvalidInput, "n": InvalidInput, operator.node_id: NotFound}
@@ -217,10 +217,10 @@ async def test_no_node_separates_itself_from_a_majority(own_world):
     vault, other = await own_world.join(), await own_world.join("full")
     there, first, second = await own_world.client_of(vault), str(own_world.node.node_id), str(other.node_id)
     await until(lambda: len(own_world.node.voters) == 2)
-    with pytest.raises(Refused, match="this node reaches only 1 of 2 voters and needs 2"):
+    with pytest.raises(Refused, match="this node would reach only 1 of 2 voters and needs 2"):
         await own_world.client.ban_peer(second)
     await status_when(there, lambda status: [peer.liveness for peer in status.peers].count("up") == 2)
-    with pytest.raises(Refused, match="reaches only 1 of 2"):  # it takes all full nodes as voters
+    with pytest.raises(Refused, match="would reach only 1 of 2"):  # it takes all full nodes as voters
         await there.ban_peer(first)
     await own_world.end(other)
     await own_world.client.ban_peer(str(vault.node_id))  # it has no vote
