@@ -1,1 +1,1 @@
-"""Finding and replacing missing and damaged copies, collecting garbage, and counting the health of the cluster."""
+"""Background maintenance of a node: repair, garbage collection, health reports and alerts."""

@@ -1,15 +1,16 @@
-"""Deletes the chunks of stores that failed or were cancelled, and of uploads in parts that were ended.
+"""Delete the chunks of failed or cancelled uploads, and of multipart uploads that have ended.
 
-They were never part of a file, so nobody needs the grace time (`replication/workers/gc.py`). They go at once if
-the store found no room, and otherwise after an hour, in which it may be repeated without sending them again. If another
-store needs the room, it gets it at once: until then, they count as free space.
+These chunks were never part of a file, so the grace period of garbage collection (`replication/workers/gc.py`) does not
+apply. They are deleted immediately if the upload ran out of space, and otherwise after an hour, during which a retry
+need not send them again. Until then they count as free space, and they are deleted as soon as another upload needs it.
 
-Another store of the same content may have found them on their holders. So all full nodes are asked whether one of their
-stores counts on them. A node that answers no lets new stores wait until the verdict is in the log; then they send the
-chunks again. While a node cannot be asked, the chunks stay, at most for the grace time.
+Another upload of the same content may have found the chunks on their holders and skipped sending them. Every full node
+is therefore asked whether it has pinned them. A node that has not makes new uploads wait until the deletion record is
+in the log; they then send the chunks again. While a full node is unreachable the chunks stay, at most for the grace
+period.
 
-No mistake here takes a chunk from a file: applying `Condemn` checks all references, and the log refuses a store whose
-chunks were condemned after it had counted them (`catalog/apply_gc.py`).
+A bug here cannot remove a chunk from a file: applying `Condemn` checks all references, and the log rejects an upload
+whose chunks were condemned after it had pinned them (`catalog/apply_gc.py`).
 """
 
 from __future__ import annotations
@@ -33,94 +34,99 @@ from dfs_core.server.api.dispatch import answers
 from dfs_core.server.peer_api import addresses_in
 from dfs_core.transport.exchange import Exchange
 
-GONE_LOOK_S, GONE_LOOKS = 0.05, 20  # how often, and how many times, to look whether all holders have deleted them
-AGAIN_S = 10.0  # until a node that could not be asked is tried again; sooner at first
-TRIES = 90
-KEPT_S, KEPT_MAX = 3600.0, 256  # for how long, and of how many stores
-LATE_S = (0.5, 2.0, 15.0)  # after which holders may have written copies that were on their way
+DELETED_POLL_S, DELETED_POLLS = 0.05, 20  # interval and number of checks for whether the deletion has finished
+RETRY_S_MAX = 10.0  # the longest backoff between attempts while a node is unreachable
+ATTEMPTS_MAX = 90
+KEPT_S, KEPT_MAX = 3600.0, 256  # how long leftover chunks are kept, and for how many uploads
+LATE_COPY_DELAYS_S = (0.5, 2.0, 15.0)  # pauses before each check for copies that were still in flight
 
 
 class AbortedUploads:
-    """One for each full node."""
+    """Track the chunks that this full node's aborted uploads left behind, and delete them."""
 
     def __init__(
         self, context: FullContext, chunks: ChunkManager, send_report: Callable[[NodeId], Awaitable[None]]
     ) -> None:
-        """`send_report(node)` sends that node a fresh report of this one."""
+        """`send_report(node)` sends a fresh report of this node to `node`."""
         self._context, self._chunks, self._send_report = context, chunks, send_report
-        # The bytes that each failed store has left. The event is set once they are to be deleted.
-        self._left: dict[asyncio.Event, int] = {}
+        # The bytes left by each aborted upload, keyed by an event that is set to start their deletion.
+        self._leftover_bytes: dict[asyncio.Event, int] = {}
 
     def left_over_bytes(self) -> int:
-        """What this node's failed stores have left, each chunk counted once. Whoever needs the room can have it."""
-        return sum(self._left.values())
+        """Return the bytes left by this node's aborted uploads, counting one copy of each chunk."""
+        return sum(self._leftover_bytes.values())
 
     @answers(MakeRoom)
-    async def _answer(self, exchange: Exchange, _: MakeRoom) -> None:
-        assert exchange.link.peer is not None, "only full nodes ask"
+    async def _make_room_for_peer(self, exchange: Exchange, _: MakeRoom) -> None:
+        assert exchange.link.peer is not None, "only full nodes send this request"
         await self.make_room(exchange.link.peer)
         await exchange.respond(Done())
 
     async def make_room(self, node: NodeId) -> None:
-        """Delete now what is kept for now. Then tell `node`, which may be this one, how much room is here."""
+        """Delete all leftover chunks now, then report this node's free space to `node`, which may be this node."""
         self.hurry()
-        for _ in range(GONE_LOOKS):
+        for _ in range(DELETED_POLLS):
             if not self.left_over_bytes():
                 break
-            await self._context.clock.sleep(GONE_LOOK_S)
+            await self._context.clock.sleep(DELETED_POLL_S)
         await self._send_report(node)
 
     def hurry(self) -> None:
-        """Delete now what is kept for now."""
-        for wanted in self._left:
-            wanted.set()
+        """Start deleting all leftover chunks without waiting for their delay to end."""
+        for delete_now in self._leftover_bytes:
+            delete_now.set()
 
     @answers(AskRelied)
-    async def _ask_relied(self, exchange: Exchange, request: AskRelied) -> None:
+    async def _ask_pinned(self, exchange: Exchange, request: AskRelied) -> None:
         addresses = addresses_in(request.addresses, CONDEMNED_AT_ONCE)
         if request.copies and len(request.copies) != len(addresses):
-            raise RemoteProtocolError(f"{len(addresses)} addresses with {len(request.copies)} numbers of copies")
+            raise RemoteProtocolError(f"{len(addresses)} addresses but {len(request.copies)} copy counts")
         await exchange.respond(ReliedTold(bytes(await answer(self._chunks, request))))
 
     async def discard(self, chunks: Mapping[bytes, int], *, at_once: bool, insists: bool = False) -> None:
-        """Delete these chunks, given with their sizes, that no file needs any more.
+        """Delete chunks that no file needs, either immediately or after a delay. `chunks` maps addresses to sizes.
 
-        `insists`: also if a node cannot be asked. A store of the same content there may fail, and can be repeated.
+        If `insists` is set, they are deleted even while a full node is unreachable. An upload of the same content on
+        that node may then fail, and can be retried.
         """
-        wanted = asyncio.Event()
-        if at_once or sum(not other.is_set() for other in self._left) >= KEPT_MAX:
-            wanted.set()
-        self._left[wanted] = sum(chunks.values())
+        delete_now = asyncio.Event()
+        if at_once or sum(not other.is_set() for other in self._leftover_bytes) >= KEPT_MAX:
+            delete_now.set()
+        self._leftover_bytes[delete_now] = sum(chunks.values())
         try:
             with suppress(TimeoutError):
                 async with awake(KEPT_S):
-                    await wanted.wait()
-            await self._delete({Address(each): size for each, size in sorted(chunks.items())}, wanted, insists=insists)
+                    await delete_now.wait()
+            await self._delete(
+                {Address(each): size for each, size in sorted(chunks.items())}, delete_now, insists=insists
+            )
         finally:
-            del self._left[wanted]
+            del self._leftover_bytes[delete_now]
 
-    async def _delete(self, chunks: Mapping[Address, int], counted: asyncio.Event, *, insists: bool) -> None:
-        """Delete these chunks, and copies of them that come late. They are `counted` until they are deleted."""
+    async def _delete(self, chunks: Mapping[Address, int], upload: asyncio.Event, *, insists: bool) -> None:
+        """Delete `chunks`, including copies that arrive late. `upload` is the key of their entry in
+        `_leftover_bytes`.
+        """
         self._chunks.late.forget(chunks)
         left = chunks
-        for look, late_s in enumerate(LATE_S):
+        for attempt, late_s in enumerate(LATE_COPY_DELAYS_S):
             if left:
-                await self._condemn(left, counted, insists=insists)
-                # The holders have carried it out when they answer.
+                await self._condemn(left, upload, insists=insists)
+                # A holder responds only after it has carried out the deletions up to this fence.
                 await self._chunks.held_by([next(iter(left))], self._chunks.reachable(), self._chunks.fence.newest)
-                self._left[counted] = 0
+                self._leftover_bytes[upload] = 0
             await self._context.clock.sleep(late_s)
-            # Copies that would be synced later are found only if they are synced.
+            # `settle` forces deferred fsyncs, without which those copies would not be listed.
             held = await self._chunks.held_by(list(chunks), self._chunks.reachable(), 0, settle=True)
             left = {address: size for address, size in chunks.items() if any(address in of for of in held.values())}
-            if look and not left:
+            if attempt and not left:
                 return
-        await self._condemn(left, counted, insists=insists)
+        await self._condemn(left, upload, insists=insists)
 
-    async def _condemn(self, chunks: Mapping[Address, int], counted: asyncio.Event, *, insists: bool) -> None:
+    async def _condemn(self, chunks: Mapping[Address, int], upload: asyncio.Event, *, insists: bool) -> None:
         rest = iter(chunks.items())
         while part := dict(islice(rest, CONDEMNED_AT_ONCE)):
-            for attempt in range(TRIES):
+            for attempt in range(ATTEMPTS_MAX):
                 try:
                     request = AskRelied(b"".join(address.digest for address in part))
                     if free := [*compress(part, await ask_all(self._chunks, request, insists=insists, only_here=True))]:
@@ -129,5 +135,5 @@ class AbortedUploads:
                         await self._context.consensus.propose(command)
                     break
                 except DfsError:
-                    self._left[counted] = 0  # nobody knows when they can be deleted
-                    await self._context.clock.sleep(min(AGAIN_S, 0.5 * 2**attempt))
+                    self._leftover_bytes[upload] = 0  # the deletion is delayed indefinitely, so this is not free space
+                    await self._context.clock.sleep(min(RETRY_S_MAX, 0.5 * 2**attempt))

@@ -1,9 +1,11 @@
-"""Sends one message to one receiver: a webhook, an ntfy topic, a mail address, or a command such as `mail`.
+"""Send one alert to one receiver: a webhook, an ntfy topic, a mail address, or a command such as `mail`.
 
-A receiver that hangs is given up after some seconds. Addresses and commands may contain secrets, so errors never do.
+Delivery times out after TIMEOUT_S. Addresses and commands may contain secrets, so error messages must never include
+them.
 
-A node that `service install` starts has NoNewPrivileges, so its commands cannot use programs that need setuid or setgid
-(`no_new_privs` in the Linux documentation): Postfix's `postdrop`, Exim, OpenSMTPD's `sendmail`. SMTP needs neither.
+A node started by `service install` runs with NoNewPrivileges (`no_new_privs` in the Linux documentation), so its
+commands cannot use setuid or setgid programs such as Postfix's `postdrop`, Exim or OpenSMTPD's `sendmail`. Sending by
+SMTP needs no such program.
 """
 
 from __future__ import annotations
@@ -31,26 +33,29 @@ if TYPE_CHECKING:
 
 KINDS = ("webhook", "ntfy", "mail")
 TIMEOUT_S = 15.0
-ADDRESS_LETTERS_MAX = 2000
-TEXT_LETTERS_MAX = 1500  # ntfy takes 4096 bytes, Discord 2000 letters
+ADDRESS_CHARS_MAX = 2000
+TEXT_LETTERS_MAX = 1500  # ntfy accepts 4096 bytes, Discord 2000 characters
 NTFY = "https://ntfy.sh/"
 SMTP = ("localhost", 25)  # the mail server of this machine
 
 _MAILBOX = re.compile(r"[A-Za-z0-9_.+=-]+@[A-Za-z0-9.-]+")
 _TOPIC = re.compile(r"[-_A-Za-z0-9]{1,64}")  # `topicRegex` in ntfy's server/server.go
 # `DefaultDisallowedTopics` in ntfy's server/config.go
-_NO_TOPICS = {"docs", "static", "file", "app", "metrics", "account", "settings", "signup", "login", "v1"}
-# Where workflows of Microsoft Teams receive requests. The older `webhook.office.com` reads `text`.
+_RESERVED_TOPICS = {"docs", "static", "file", "app", "metrics", "account", "settings", "signup", "login", "v1"}
+# Hosts of Microsoft Teams workflows. The older `webhook.office.com` reads `text` instead of a card.
 _WORKFLOWS = re.compile(r".+\.logic\.azure\.(com|us|cn)|(.+\.)?api\.(powerplatform|powerautomate)\.com")
 
 
 def checked_address(kind: str, address: str) -> str:
-    """The complete address. InvalidInput: it cannot work."""
+    """Validate a receiver's address and return it, with a bare ntfy topic expanded to a URL.
+
+    Raises InvalidInput if `kind` is unknown or the address is malformed.
+    """
     if kind not in KINDS:
-        raise InvalidInput(f"a receiver is {', '.join(KINDS)}; not {kind!r}")
+        raise InvalidInput(f"the kind of receiver must be one of {', '.join(KINDS)}, not {kind!r}")
     address = address.strip()
-    if not address or len(address) > ADDRESS_LETTERS_MAX or not address.isprintable():
-        raise InvalidInput(f"the address of a receiver has 1 to {ADDRESS_LETTERS_MAX} visible letters")
+    if not address or len(address) > ADDRESS_CHARS_MAX or not address.isprintable():
+        raise InvalidInput(f"a receiver's address must have 1 to {ADDRESS_CHARS_MAX} printable characters")
     if kind == "mail":
         return _checked_command(address)
     if kind == "ntfy" and "/" not in address and " " not in address:
@@ -65,9 +70,9 @@ def checked_address(kind: str, address: str) -> str:
         raise InvalidInput(f"the address of this {kind} must be like {example}")
     if kind == "ntfy":
         topic = url.path.rpartition("/")[2]
-        if not _TOPIC.fullmatch(topic) or topic in _NO_TOPICS:
-            used = f", and not {topic!r}, which ntfy uses itself" if topic in _NO_TOPICS else ""
-            raise InvalidInput(f"a topic of ntfy has 1 to 64 letters of A to Z, digits, '-' or '_'{used}")
+        if not _TOPIC.fullmatch(topic) or topic in _RESERVED_TOPICS:
+            used = f"; {topic!r} is reserved by ntfy" if topic in _RESERVED_TOPICS else ""
+            raise InvalidInput(f"an ntfy topic must have 1 to 64 letters (A to Z), digits, '-' or '_'{used}")
     return address
 
 
@@ -75,14 +80,14 @@ def _checked_command(command: str) -> str:
     try:
         words = shlex.split(command)
     except ValueError as error:
-        raise InvalidInput(f"the command cannot be read: {str(error).lower()}") from None
+        raise InvalidInput(f"cannot parse the command: {str(error).lower()}") from None
     if len(words) == 1 and "@" in words[0] and not _MAILBOX.fullmatch(command):
         raise InvalidInput("this is neither a mail address nor a command that sends mail")
     return command
 
 
 def without_secrets(kind: str, address: str) -> str:
-    """What people may see of an address: the host of a URL, the program of a command."""
+    """Return the part of an address that is safe to show: a URL's host, a mail domain, or a command's program."""
     if kind == "mail":
         if _MAILBOX.fullmatch(address):
             return f"…@{address.partition('@')[2]}"
@@ -94,7 +99,7 @@ def without_secrets(kind: str, address: str) -> str:
 
 
 async def send(kind: str, address: str, text: str, *, is_good: bool, cluster: str) -> str:
-    """Deliver `text`, whose first line is the title. Returns why it failed; empty if it was delivered."""
+    """Deliver `text`, whose first line is the title. Return an error message, or "" on success."""
     title = f"dfs: {text.splitlines()[0]}"
     try:
         async with asyncio.timeout(TIMEOUT_S):
@@ -102,7 +107,7 @@ async def send(kind: str, address: str, text: str, *, is_good: bool, cluster: st
                 return await asyncio.to_thread(_mail, address, text, title)
             if kind == "mail":
                 error = await _run(address, text, title)
-                return error and error + _about_rights()
+                return error and error + _privileges_hint()
             if kind == "webhook":
                 content = webhook_content(address, f"dfs: {text}", is_good=is_good, cluster=cluster)
                 return await _post(address, lambda client: client.post(address, json=content, allow_redirects=False))
@@ -116,14 +121,15 @@ async def send(kind: str, address: str, text: str, *, is_good: bool, cluster: st
                 address, lambda client: client.post(address, data=data, headers=headers, allow_redirects=False)
             )
     except TimeoutError:
-        return f"no answer within {TIMEOUT_S:.0f} s{_about_rights() if kind == 'mail' else ''}"
+        return f"no response within {TIMEOUT_S:.0f} s{_privileges_hint() if kind == 'mail' else ''}"
 
 
 def webhook_content(address: str, text: str, *, is_good: bool, cluster: str) -> dict[str, Any]:
-    """What a webhook gets. Slack and Mattermost read `text`, Discord `content`, and workflows of Teams a card.
+    """Build the JSON body for a webhook.
 
-    Slack ignores other fields (issue 708 of hastic-server), and Google Chat refuses them (issue 175 of Setup-Manager).
-    The card is that of "Create incoming webhooks with Workflows for Microsoft Teams" (support.microsoft.com).
+    Slack and Mattermost read `text`, Discord reads `content`, and Teams workflows read a card. Slack ignores unknown
+    fields (issue 708 of hastic-server), but Google Chat rejects them (issue 175 of Setup-Manager). The card follows
+    "Create incoming webhooks with Workflows for Microsoft Teams" (support.microsoft.com).
     """
     host = urlsplit(address).hostname or ""
     if host == "chat.googleapis.com":
@@ -142,18 +148,18 @@ def webhook_content(address: str, text: str, *, is_good: bool, cluster: str) -> 
 
 
 async def _post(address: str, request: Callable[[aiohttp.ClientSession], aiohttp.client._RequestContextManager]) -> str:
-    http = await asyncio.to_thread(importlib.import_module, "aiohttp")  # takes a while, and most nodes never need it
+    http = await asyncio.to_thread(importlib.import_module, "aiohttp")  # slow to import, and rarely needed
     try:
         async with http.ClientSession(trust_env=True) as client, request(client) as answer:
-            return "" if answer.status < 300 else f"it answers with HTTP status {answer.status}"
+            return "" if answer.status < 300 else f"the server responded with HTTP status {answer.status}"
     except http.ClientConnectorError as error:
         return f"no connection: {error.os_error.strerror or type(error.os_error).__name__}"
-    except (http.ClientError, ValueError, OSError) as error:  # their texts may contain the address
-        return f"no answer: {type(error).__name__}"
+    except (http.ClientError, ValueError, OSError) as error:  # their messages may contain the address
+        return f"no response: {type(error).__name__}"
 
 
 def _mail(address: str, text: str, title: str) -> str:
-    """Hand a message to the mail server of this machine. Blocks."""
+    """Send a message through the local mail server. Return an error message, or "". Does blocking I/O."""
     import smtplib  # most nodes never need it
 
     host = socket.gethostname()
@@ -161,7 +167,7 @@ def _mail(address: str, text: str, title: str) -> str:
     message["Subject"], message["From"], message["To"] = title, f"dfs@{host}", address
     message["Date"], message["Message-ID"] = formatdate(), make_msgid(domain=host)
     reason: bytes | str
-    message.set_content(text, cte="quoted-printable")  # every server takes it, also one without 8BITMIME
+    message.set_content(text, cte="quoted-printable")  # accepted by every server, even without 8BITMIME
     try:
         with smtplib.SMTP(*SMTP, local_hostname=host, timeout=TIMEOUT_S) as server:
             server.send_message(message)
@@ -171,44 +177,44 @@ def _mail(address: str, text: str, title: str) -> str:
         code, reason = error.smtp_code, error.smtp_error
     except TimeoutError:
         raise
-    except OSError as error:  # also the other errors of smtplib
+    except OSError as error:  # includes the remaining smtplib errors
         why = error.strerror or type(error).__name__
-        return f"no mail server answers on this machine ({why}): give a command that sends the mail"
+        return f"cannot reach a mail server on this machine ({why}): use a command that sends mail instead"
     else:
         return ""
-    said = reason.decode(errors="replace") if isinstance(reason, bytes) else reason
-    return f"the mail server of this machine refuses it: {code} {' '.join(said.replace(address, '…').split())}"
+    detail = reason.decode(errors="replace") if isinstance(reason, bytes) else reason
+    return f"the local mail server rejected the message: {code} {' '.join(detail.replace(address, '…').split())}"
 
 
-def _about_rights() -> str:
-    """Why a command may have failed, if this process can gain no rights."""
+def _privileges_hint() -> str:
+    """Return a hint to append to a command's error if this process runs with NoNewPrivileges, otherwise ""."""
     try:
         is_limited = "NoNewPrivs:\t1" in Path("/proc/self/status").read_text()
-    except OSError:  # only Linux has it
+    except OSError:  # the file exists only on Linux
         return ""
     if not is_limited:
         return ""
-    return ". As a service, dfs cannot use a 'mail' that needs Postfix or Exim: add only the address instead"
+    return ". As a service, dfs cannot run a 'mail' that needs Postfix or Exim: add the plain mail address instead"
 
 
-# Everybody on the machine can read the arguments of a process, and only this user its environment.
+# The command is passed in the environment, which only this user can read; every user can read process arguments.
 _SHELL = 'dfs_command=$DFS_COMMAND; unset DFS_COMMAND; eval "$dfs_command"'
 
 
 async def _run(command: str, text: str, title: str) -> str:
-    """The command gets the text as its input, and the title as DFS_ALERT."""
-    text = re.sub("^~", " ~", text, flags=re.MULTILINE)  # some kinds of `mail` carry out what follows a ~
+    """Run `command` with `text` on stdin and `title` in DFS_ALERT. Return an error message, or "" on success."""
+    text = re.sub("^~", " ~", text, flags=re.MULTILINE)  # some versions of `mail` execute a line that starts with ~
     readable, writable = os.pipe()
     try:
         try:
-            os.write(writable, f"{text}\n".encode())  # fits: a command that reads nothing may end at any moment
+            os.write(writable, f"{text}\n".encode())  # fits in the pipe; written first, as the command may exit early
         finally:
             os.close(writable)
         process = await asyncio.create_subprocess_shell(
             _SHELL,
             stdin=readable,
             stdout=asyncio.subprocess.DEVNULL,
-            stderr=asyncio.subprocess.DEVNULL,  # it may repeat a password of the command
+            stderr=asyncio.subprocess.DEVNULL,  # it might echo a password from the command line
             start_new_session=True,
             env={**os.environ, "DFS_ALERT": title, "DFS_COMMAND": command},
         )
@@ -221,4 +227,4 @@ async def _run(command: str, text: str, title: str) -> str:
             os.killpg(process.pid, signal.SIGKILL)
         await process.wait()
         raise
-    return "" if process.returncode == 0 else f"it ended with exit code {process.returncode}"
+    return "" if process.returncode == 0 else f"the command failed with exit code {process.returncode}"

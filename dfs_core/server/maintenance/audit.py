@@ -1,4 +1,7 @@
-"""The audit of all chunks of the cluster, on a full node, and the questions that it answers."""
+"""Set up the chunk audit on a full node, and serve the queries that use its results.
+
+The audit runs on the leader and counts the copies of every chunk in the cluster. Other nodes forward queries to it.
+"""
 
 from __future__ import annotations
 
@@ -24,13 +27,13 @@ from dfs_core.transport.exchange import Exchange
 
 ITEMS_TIMEOUT_S = 10.0
 
-ONLY_ON_TIMEOUT_S = 50.0  # all references are read: some seconds per million; the client waits a little longer
+ONLY_ON_TIMEOUT_S = 50.0  # the query reads all references, some seconds per million; the client's timeout is longer
 
-ONLY_ON_CHUNKS_MAX = 65_536  # enough to name some of the files
+ONLY_ON_CHUNKS_MAX = 65_536  # enough to name some of the affected files
 
 
 class AuditService:
-    """Builds the audit, which is a background worker."""
+    """Build the audit worker, and handle requests that list under-replicated versions."""
 
     def __init__(
         self,
@@ -42,7 +45,9 @@ class AuditService:
         drilled: Callable[[], Drilled] = Drilled,
         spares: Callable[[], frozenset[NodeId]] = frozenset,
     ) -> None:
-        """`sealed()`: the newest catalog snapshot that vaults know. `drilled()`: the last test of a restore."""
+        """`sealed()` returns the newest catalog snapshot that the vaults know of, and `drilled()` the result of the
+        last restore drill. `spares()` returns the nodes that keep their surplus copies for now.
+        """
         self._consensus, self._catalog = context.consensus, context.catalog
         self._members, self._peers = context.members, context.peers
         reports = Reports(node=context.node, inventory=healing.inventory, store=healing.store, peers=context.peers)
@@ -80,39 +85,41 @@ class AuditService:
 
     @answers(ListItems)
     async def _list_items(self, exchange: Exchange, request: ListItems) -> None:
-        await exchange.respond(await self._ask(AskItems(request.key, request.version, request.limit), ITEMS_TIMEOUT_S))
+        await exchange.respond(
+            await self._query_leader(AskItems(request.key, request.version, request.limit), ITEMS_TIMEOUT_S)
+        )
 
     async def only_on(self, node: NodeId, limit: int) -> ItemsListed:
-        """Some versions that would be lost with `node`, at most `limit`. None if there are no items and the key is
-        empty.
+        """Return up to `limit` versions that would be lost without `node`.
 
-        NotLeader: the leader has not counted all copies yet. NoMajority. PeerError: a node did not answer.
+        Nothing would be lost only if both `items` and `key` of the result are empty. Raises NotLeader if the leader has
+        not counted all copies yet, NoMajority if there is no leader, and PeerError if a node did not respond.
         """
-        return await self._ask(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
+        return await self._query_leader(AskItems(limit=limit, only_on=str(node)), ONLY_ON_TIMEOUT_S)
 
-    async def _ask(self, asked: AskItems, timeout_s: float) -> ItemsListed:
+    async def _query_leader(self, request: AskItems, timeout_s: float) -> ItemsListed:
         leader = self._consensus.leader
         if leader is None:
             raise self._consensus.no_majority()
         if self._consensus.leads:
-            return await self._items(asked)
-        reply = await self._peers.call(leader, asked, timeout_s=timeout_s)
+            return await self._items(request)
+        reply = await self._peers.call(leader, request, timeout_s=timeout_s)
         assert isinstance(reply, ItemsListed)
         return reply
 
     async def _items(self, request: AskItems) -> ItemsListed:
         if not 0 < request.limit <= LIST_PAGE_MAX:
-            raise InvalidInput(f"a page has 1 to {LIST_PAGE_MAX} items, not {request.limit}")
+            raise InvalidInput(f"a page must have 1 to {LIST_PAGE_MAX} items, not {request.limit}")
         lost: frozenset[bytes] = frozenset()
         if request.only_on:
             node = NodeId.parse(request.only_on)
-            short = {address.digest: 1 for address in await self.audit.only_on({node}, ONLY_ON_CHUNKS_MAX)}
+            under_replicated = {address.digest: 1 for address in await self.audit.only_on({node}, ONLY_ON_CHUNKS_MAX)}
         else:
-            short, lost = self.audit.short(), self.audit.lost()
+            under_replicated, lost = self.audit.short(), self.audit.lost()
         return await asyncio.to_thread(
             short_versions,
             self._catalog,
-            short,
+            under_replicated,
             lost=lost,
             wanted=self._members.layout.copies,
             key=request.key,

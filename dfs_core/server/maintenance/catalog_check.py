@@ -1,12 +1,12 @@
-"""Compares this node's catalog with those of the other full nodes.
+"""Detect a diverged catalog by comparing its digest with those of the other full nodes.
 
-The same log entries give the same rows, hence the same digest. Reports carry the digest once a second. A node that
-differs from most others at one index has a damaged catalog, or has applied an entry wrongly, and makes its catalog
-again. Of two nodes that differ, each reads all its rows, and the one whose rows do not fit its digest is the damaged
-one. Each start does this, too: if a disk returns an older page, or only zeros, the page's checksum is right.
+The same log entries produce the same rows, and so the same digest. Node reports carry the digest once a second. A node
+that differs from most others at some log index has a damaged catalog or has applied an entry wrongly, and rebuilds its
+catalog. In a tie, each node reads all its rows, and the one whose rows do not match its digest is damaged. Every node
+also does this at startup, because page checksums miss a disk that returns an older page or only zeros.
 
-A catalog that was made again and still differs is right: the logs differ. This happens if the image of a disk is put
-back, and its node helps to elect a leader while all who know better are away.
+If a rebuilt catalog still differs, the catalog is correct and the logs have diverged. This happens when a node's disk
+is restored from an image, and the node helps to elect a leader while all nodes with the newer entries are offline.
 """
 
 from __future__ import annotations
@@ -25,92 +25,100 @@ from dfs_core.replication.log.context import FullContext
 
 _log = logging.getLogger(__name__)
 
-LOOK_S = 1.0
-CHECK_S = 600.0  # between two readings of all rows
-ONCE_IN_S = 3600.0  # a catalog that differs is made again
-_TWO_LOGS = (
-    "the disk of a node was set back, and it voted while all who knew better were away. Files stored since then are on"
-    " one side only: retrieve them there, and keep all folders ('Two histories' in emergencies.md)"
+COMPARE_INTERVAL_S = 1.0
+CHECK_S = 600.0  # the minimum time between two scans of all rows
+ONCE_IN_S = 3600.0  # the minimum time between two rebuilds of the catalog
+_DIVERGED_LOGS = (
+    "a node's disk was rolled back, and it voted while all up-to-date nodes were offline. Files stored since then are"
+    " on one side only: retrieve them there, and keep all data directories ('Two histories' in emergencies.md)"
 )
-_made_again: dict[Path, float] = {}  # when, since the node starts again in the same process
+_rebuilt_at: dict[Path, float] = {}  # by catalog; global, as a rebuild restarts the node within this process
 
 
 def own_digests(applier: Applier) -> list[CatalogDigest]:
-    """What this node reports: the digest at its newest entry, and at the last index where all nodes have one."""
+    """Return the catalog digests to report: at the last applied entry, and at the last index that all nodes compare."""
     index = applier.applied_index
     found = {index: applier.digest_at(index), applier.last_compared[0]: applier.last_compared[1]}
     return [CatalogDigest(at, digest) for at, digest in found.items() if digest]
 
 
 class CatalogComparison:
-    """Raises FileDamaged when this node's catalog is the wrong one."""
+    """Compare this node's catalog with the peers' reports, and raise FileDamaged to have it rebuilt if it is wrong."""
 
     def __init__(self, context: FullContext, path: Path, applier: Applier) -> None:
-        """`path` of the catalog."""
+        """`path` is the catalog's file."""
         self._context, self._path, self._applier = context, path, applier
-        self._checked, self._checked_at = 0, float("-inf")  # the newest index, and when
-        self._differs = ""
+        self._checked, self._checked_at = 0, float("-inf")  # the log index and time of the last scan
+        self._alarm = ""
 
     def alarms(self) -> list[str]:
-        """A difference that nobody could explain by damage."""
-        return [self._differs] if self._differs else []
+        """Return a warning if the catalogs differ and no damage was found that explains it."""
+        return [self._alarm] if self._alarm else []
 
     async def run(self) -> None:
-        """Check the rows once, then compare every second, until cancelled. FileDamaged."""
+        """Check all rows once, then compare digests every second until cancelled.
+
+        Raises FileDamaged if this node's catalog must be rebuilt.
+        """
         try:
             await asyncio.to_thread(self._context.catalog.check)
         except FileDamaged:
             raise
         except StoreError as error:
-            _log.warning("the rows of the catalog were not checked: %s", error)
+            _log.warning("cannot check the rows of the catalog: %s", error)
         while True:
-            await self._context.clock.sleep(LOOK_S)
+            await self._context.clock.sleep(COMPARE_INTERVAL_S)
             await self.compare()
 
     async def compare(self) -> None:
-        """Compare with the latest reports. FileDamaged: this node differs from most, or its rows are damaged."""
-        for index, told in self._told().items():
+        """Compare this node's digests with those in the latest reports.
+
+        Raises FileDamaged if this node differs from most others, or if its rows do not match its digest.
+        """
+        for index, digests in self._peer_digests().items():
             own = self._applier.digest_at(index)
-            votes = Counter(told.values())
+            votes = Counter(digests.values())
             if own is None:
                 continue
             if set(votes) <= {own}:
                 if index > self._checked:
-                    self._differs = ""
+                    self._alarm = ""
                 continue
             others = max(count for digest, count in votes.items() if digest != own)
-            alike = votes[own] + 1  # with this node
+            alike = votes[own] + 1  # including this node
             if others > alike:
-                self._make_again(index, [node for node, digest in told.items() if digest != own])
+                self._rebuild(index, [node for node, digest in digests.items() if digest != own])
             if others == alike and index > self._checked and self._context.clock.now() - self._checked_at >= CHECK_S:
                 self._checked, self._checked_at = index, self._context.clock.now()
-                await self._check(index, [node for node, digest in told.items() if digest != own])
+                await self._check(index, [node for node, digest in digests.items() if digest != own])
 
-    def _make_again(self, index: int, others: list[NodeId]) -> None:
+    def _rebuild(self, index: int, others: list[NodeId]) -> None:
         now = self._context.clock.now()
-        if now - _made_again.get(self._path, float("-inf")) >= ONCE_IN_S:
-            _made_again[self._path] = now
-            raise damaged(self._path, f"{len(others)} nodes have other rows after log entry {index}")
+        if now - _rebuilt_at.get(self._path, float("-inf")) >= ONCE_IN_S:
+            _rebuilt_at[self._path] = now
+            raise damaged(self._path, f"{len(others)} nodes have different rows after log entry {index}")
         names = ", ".join(node.short for node in others)
-        self._note(f"the catalogs of this node and {names} differ, although this one was made again: {_TWO_LOGS}")
+        self._set_alarm(
+            f"the catalogs of this node and {names} differ, even after this one was rebuilt: {_DIVERGED_LOGS}"
+        )
 
-    def _told(self) -> dict[int, dict[NodeId, bytes]]:
-        told: dict[int, dict[NodeId, bytes]] = {}
+    def _peer_digests(self) -> dict[int, dict[NodeId, bytes]]:
+        digests: dict[int, dict[NodeId, bytes]] = {}
         for node in sorted(self._context.peers.alive()):
             report = self._context.reports.get(node)
             for each in report.digests if report is not None else []:
-                told.setdefault(each.index, {})[node] = each.digest
-        return told
+                digests.setdefault(each.index, {})[node] = each.digest
+        return digests
 
     async def _check(self, index: int, others: list[NodeId]) -> None:
         await asyncio.to_thread(self._context.catalog.check)
         names = ", ".join(node.short for node in others)
-        self._note(
-            f"the catalogs of this node and {names} differ after log entry {index}, and the rows of this one fit its"
-            f" digest. If {names} does not repair itself within minutes, then {_TWO_LOGS}"
+        self._set_alarm(
+            f"the catalogs of this node and {names} differ after log entry {index}, but this one's rows match its"
+            f" digest. If {names} does not repair itself within minutes, then {_DIVERGED_LOGS}"
         )
 
-    def _note(self, difference: str) -> None:
-        if difference != self._differs:
-            self._differs = difference
+    def _set_alarm(self, difference: str) -> None:
+        if difference != self._alarm:
+            self._alarm = difference
             _log.error("%s", difference)

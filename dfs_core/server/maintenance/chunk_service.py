@@ -1,6 +1,6 @@
-"""The chunks of one node, also of a vault, and the background workers that repair and check them.
+"""Set up a node's chunk manager and the background workers that repair and verify its chunks.
 
-A full node adds its own workers to the same pool.
+Vaults and full nodes both run these. A full node adds further workers to the same pool.
 """
 
 from __future__ import annotations
@@ -44,70 +44,82 @@ LOOK_S = 1.0
 
 
 class DiskSpace:
-    """Checks every second whether the disk has space.
+    """Monitor the free space for chunks, and report when the disk fills up or has space again.
 
-    A full disk does not stop the node: new chunks go to other nodes, the log uses the reserve (`store/durable_io.py`),
-    and when that is used up, the log waits. Once there is space, missing copies are fetched at once, without
-    waiting for their backoff.
+    A full disk does not stop the node: new chunks go to other nodes, the log uses the disk reserve
+    (`store/durable_io.py`), and log writes wait once that is used up. When space returns, missing copies are fetched
+    immediately, without waiting for their backoff.
     """
 
     def __init__(
-        self, context: NodeContext, reserve: DiskReserve, store: ChunkStore, returned: Callable[[], Awaitable[None]]
+        self,
+        context: NodeContext,
+        reserve: DiskReserve,
+        store: ChunkStore,
+        on_space_freed: Callable[[], Awaitable[None]],
     ) -> None:
-        """`returned` is called when there is space again."""
+        """`on_space_freed` is called when a full disk has free space again."""
         self._events, self._clock, self._context = context.events, context.clock, context
-        self._reserve, self._store, self._returned = reserve, store, returned
-        self._full = self._given_up = False
+        self._reserve, self._store, self._on_space_freed = reserve, store, on_space_freed
+        self._full = self._reserve_released = False
 
-    def _offers(self) -> bool:
-        """False: this node is to store nothing, and its lack of space is no problem."""
+    def _stores_chunks(self) -> bool:
+        """Return whether this node is meant to store chunks. If it is not, a lack of space is no problem."""
         own = self._context.members.member(self._context.node)
         return own is None or own.stores_chunks
 
     def alarm(self) -> list[str]:
-        """The problem in words; empty while there is space."""
-        if self._given_up:
+        """Return a warning if the disk is full, otherwise an empty list."""
+        if self._reserve_released:
             return [advised("the disk or quota of this node is full of other data", FREE_DISK())]
-        return ["this node has no space for chunks; new chunks go to other nodes"] if self._full else []
+        return ["this node has no free space for chunks; new chunks go to other nodes"] if self._full else []
 
     async def run(self) -> None:
-        """Check every second, until cancelled."""
+        """Check the free space every second until cancelled."""
         while True:
             await self._clock.sleep(LOOK_S)
             await self.look()
 
     async def look(self) -> None:
-        """Check now. Call it before the first report: the reserve takes space that others would count as free."""
+        """Check the free space now, and log an error instead of raising it.
+
+        Call this before the node's first report: it allocates the disk reserve, which peers would otherwise count as
+        free space.
+        """
         try:
             await self.check()
         except StoreError as error:
-            _log.warning("the free disk space cannot be read: %s", error)
+            _log.warning("cannot read the free disk space: %s", error)
 
     async def check(self) -> None:
-        """Check now, and report a change. StoreError."""
-        self._given_up = not await asyncio.to_thread(self._reserve.adjust)
-        # Twice the space at which the disk counts as full, so that one deleted chunk does not end the alarm.
+        """Adjust the disk reserve, check the free space, and record an event if the disk became full or has space
+        again.
+
+        Raises StoreError if the free space cannot be read.
+        """
+        self._reserve_released = not await asyncio.to_thread(self._reserve.adjust)
+        # Hysteresis: a full disk needs space for two chunks, so that deleting a single one does not clear the alarm.
         margin_bytes = 2 * SEALED_BYTES_MAX if self._full else 0
-        full = self._offers() and (await self._store.usage()).free_bytes <= margin_bytes
+        full = self._stores_chunks() and (await self._store.usage()).free_bytes <= margin_bytes
         if full == self._full:
             return
         self._full = full
         if full:
             self._events.record("warning", "this node has no space left for chunks; new chunks go to other nodes")
         else:
-            self._events.record("info", "this node has space again and fetches missing chunks")
-            await self._returned()
+            self._events.record("info", "this node has free space again and is fetching missing chunks")
+            await self._on_space_freed()
 
 
 SCRUB_PACE = 2.0  # at most a third of one core or disk, even after `scrub --now`
 
-SHOW_DELAYS = ("scrub", "snapshot")  # workers whose delay `status` shows anyway
+OVERDUE_SHOWN = ("scrub", "snapshot")  # no alarm when paused: `status` already shows that they are overdue
 
-DAMAGED_KEPT = 10_000  # damaged copies whose replacement is reported one by one
+DAMAGED_TRACKED_MAX = 10_000  # the most damaged copies whose replacement is reported individually
 
 
 class ChunkService:
-    """Builds the workers; `crew.run` runs them."""
+    """Own a node's chunk manager, GC fence, and repair and scrub workers. `worker_pool.run` runs the workers."""
 
     def __init__(
         self,
@@ -121,7 +133,7 @@ class ChunkService:
         reserve: DiskReserve | None,
         replica: LogReplica | None,
     ) -> None:
-        """`capacity_bytes`: the capacity with which the store was opened; the layout may have another one by now.
+        """`capacity_bytes` is the capacity that the chunk store was opened with; the layout may have changed it since.
 
         `replica` is None on a node without a catalog, which asks the voters which chunks to delete.
         """
@@ -129,7 +141,7 @@ class ChunkService:
         self._events, self._peers, self._members = context.events, context.peers, context.members
         self.state, self.store, self.inventory = state, store, inventory
         self.board = HealthBoard(context, replica.consensus.why_undecided if replica else None)
-        self.owed = PendingCopies(context, ResyncQueue(state), self._set_length)
+        self.owed = PendingCopies(context, ResyncQueue(state), self._set_resync_length)
         self.fence = Fence(
             store=store,
             kept=state,
@@ -140,14 +152,14 @@ class ChunkService:
                 else VoterVerdicts(context.peers, context.members)
             ),
             slowest=self._slowest_fence,
-            carried_out=self._carried_out,
+            carried_out=self._deletions_done,
             forget=self.owed.forget,
         )
         facts.fence = self.fence.up_to
         self._replacing: dict[Address, None] = {}
         self._catalog = replica.catalog if replica else None
         self._on_hurry: list[Callable[[], None]] = []
-        self.agreed = AgreedSettings(lambda: _of_full_nodes(facts, context.members))
+        self.agreed = AgreedSettings(lambda: _full_node_reports(facts, context.members))
         self.locks = AddressLocks()
         self.chunks = ChunkManager(
             node=context.node,
@@ -156,13 +168,13 @@ class ChunkService:
             layout=lambda: context.members.layout,
             fence=self.fence,
             damaged=self._damaged,
-            missed=self._missed,
+            missed=self._queue_missing_copy,
         )
         self.crew = WorkerPool(context, state)
         self._add_workers()
         repair = self._repair_api()
-        self.take = repair.take  # for notices of the leader to itself
-        self.handlers = (self.board, self._upkeep_api(), repair)
+        self.take = repair.take  # receives the repair notices that the leader addresses to itself
+        self.handlers = (self.board, self._workers_api(), repair)
         self.room = DiskSpace(context, reserve, store, self.hurry) if reserve else None
         if replica is not None:
             self.chunks.wanted.follow(replica.applier, replica.catalog)
@@ -172,23 +184,23 @@ class ChunkService:
         context.members.listen(self._layout_changed)
 
     def alarms(self) -> list[str]:
-        return [*self.scrub.alarm(), *self._paused(), *(self.room.alarm() if self.room else [])]
+        return [*self.scrub.alarm(), *self._paused_alarms(), *(self.room.alarm() if self.room else [])]
 
     def applied(self, results: Sequence[Applied]) -> None:
-        """Check for new deletion records, because log entries were applied."""
+        """Check for new deletion records after log entries were applied."""
         self.fence.source_changed()
 
     def reload_soon(self) -> None:
-        """Check for new deletion records, because a snapshot has replaced the catalog."""
+        """Check for new deletion records after a snapshot has replaced the catalog."""
         self.fence.source_changed()
 
     def on_hurry(self, callback: Callable[[], None]) -> None:
         """Call `callback` whenever `hurry` is called."""
         self._on_hurry.append(callback)
 
-    def _paused(self) -> list[str]:
-        """The paused workers, in words: a pause survives restarts and is easily forgotten."""
-        paused = [each.name for each in self.crew.listing() if each.paused and each.name not in SHOW_DELAYS]
+    def _paused_alarms(self) -> list[str]:
+        """Return a warning for each paused worker, because a pause survives restarts and is easily forgotten."""
+        paused = [each.name for each in self.crew.listing() if each.paused and each.name not in OVERDUE_SHOWN]
         return [advised(f"the worker {name} is paused", RESUME(name=name)) for name in paused]
 
     def _repair_api(self) -> CopiesApi:
@@ -204,11 +216,11 @@ class ChunkService:
             hurry=self.hurry,
         )
 
-    def _upkeep_api(self) -> WorkersApi:
+    def _workers_api(self) -> WorkersApi:
         return WorkersApi(self._context, scrub=self.scrub, crew=self.crew, hurry=self.hurry)
 
     def _layout_changed(self, known: MembersKnown) -> None:
-        """Follow the capacity of this node in the layout."""
+        """Update the chunk store's capacity if the layout has changed it."""
         member = self._members.member(self._facts.node)
         if member is not None and member.capacity != self._capacity_bytes:
             self._capacity_bytes = member.capacity
@@ -257,28 +269,34 @@ class ChunkService:
         self.crew.add(self.scrub, pace=SCRUB_PACE)
 
     async def damaged_here(self, address: Address, text: str) -> None:
-        """Set aside a damaged copy of this node, and fetch a good one."""
+        """Quarantine this node's damaged copy of a chunk, and queue the fetch of a good one."""
         self._damaged(self._facts.node, address, text)
-        if len(self._replacing) < DAMAGED_KEPT:
+        if len(self._replacing) < DAMAGED_TRACKED_MAX:
             self._replacing[address] = None
         try:
             await self.store.quarantine(address)
-        finally:  # repair tries again what failed, for example on a full disk
+        finally:  # if the quarantine failed, for example on a full disk, the repair retries it
             self.owed.owe(address, self._facts.node)
 
     async def examine(self, address: Address) -> None:
-        """Read a copy of this node, and replace it if it is damaged. StoreError: the disk cannot be read."""
+        """Verify this node's copy of a chunk, and replace it if it is damaged.
+
+        Raises StoreError if the disk cannot be read.
+        """
         await reread(self.store, address, self.damaged_here)
 
     def pass_on(self, addresses: Sequence[Address], sender: NodeId | None, copies: int = 0) -> None:
-        """Send chunks to their other holders, unless these have them by then. `copies`: as in StoreChunk."""
+        """Queue chunks for forwarding to their other holders, except `sender`.
+
+        A holder that has a chunk by then is skipped. `copies` has the same meaning as in StoreChunk.
+        """
         for address in addresses:
             for node in holders(address.digest, self._members.layout, copies):
                 if node not in (sender, self._facts.node):
-                    self._missed(address, node)
+                    self._queue_missing_copy(address, node)
 
     async def hurry(self) -> None:
-        """Start all waiting repairs now; on the leader, also audit everything."""
+        """Start all pending repairs now. On the leader, also start a full audit."""
         self.owed.hurry()
         self.surplus.hurry()
         for worker in (self.resync, self.rebalance):
@@ -308,17 +326,20 @@ class ChunkService:
         )
 
     def _restored(self, address: Address, size: int) -> None:
-        self._facts.moved(size, 0)  # the sending node counts it as served
+        self._facts.moved(size, 0)  # the sending node counts these bytes as served
         if self._replacing.pop(address, self) is None:
             self._events.record("info", f"the damaged copy of chunk {address.short} on this node was replaced")
 
-    def _missed(self, address: Address, holder: NodeId) -> None:
-        """Give this holder its copy later. The audit tells one that comes and goes what it lacks when it is back."""
+    def _queue_missing_copy(self, address: Address, holder: NodeId) -> None:
+        """Queue a repair for a copy that `holder` did not receive.
+
+        An intermittent node that is offline is skipped: the audit reports its missing chunks to it when it returns.
+        """
         if holder not in self._members.layout.guests or holder in self._peers.alive():
             self.owed.owe(address, holder)
 
     def _slowest_fence(self) -> int:
-        """The lowest deletion index among this node and the reachable nodes that store chunks, as they reported it."""
+        """Return the lowest GC fence among this node and the reachable nodes that store chunks, by their reports."""
         reports = self._facts.reports
         others = [
             reports[node].fence if node in reports else 0
@@ -328,28 +349,28 @@ class ChunkService:
         return min([self.fence.up_to, *others])
 
     def without_space(self) -> list[NodeId]:
-        """Reachable nodes without space for chunks, as they reported it."""
+        """Return the reachable nodes that have reported no free space for chunks."""
         reports = self.reports_here()
         return [
             each.node for each in self._members.layout.storing() if each.node in reports and not reports[each.node].free
         ]
 
     def reports_here(self) -> dict[NodeId, NodeReport]:
-        """The newest report of each reachable node, and of this one."""
+        """Return the latest report of this node and of each reachable peer."""
         alive = self._peers.alive()
         reports = {node: report for node, report in self._facts.reports.items() if node in alive}
         return reports | ({self._facts.node: self._facts.own_report} if self._facts.own_report is not None else {})
 
-    def _carried_out(self, index: int, chunks: int) -> None:
+    def _deletions_done(self, index: int, chunks: int) -> None:
         self._facts.fence = index
         if chunks:
             self._events.record("info", f"{chunks} chunks without references were deleted (log entry {index})")
 
-    def _set_length(self, length: int) -> None:
+    def _set_resync_length(self, length: int) -> None:
         self._facts.resync_length = length
 
 
-def _of_full_nodes(facts: NodeFacts, members: MemberList) -> list[NodeReport]:
-    """The reports of peers that the member list calls full: each peer writes its role itself."""
+def _full_node_reports(facts: NodeFacts, members: MemberList) -> list[NodeReport]:
+    """Return the reports of the full nodes, going by the member list because a report's own role is not trusted."""
     full = {member.node for member in members.layout.members if member.holds_secrets}
     return [report for node, report in facts.reports.items() if node in full]

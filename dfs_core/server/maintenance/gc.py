@@ -1,4 +1,4 @@
-"""Garbage collection on a full node: its worker, and requests about it."""
+"""Set up garbage collection on a full node, and handle the requests about it."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from dfs_core.server.api.dispatch import answers
 from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
-ROUNDS_MAX = 256  # for one request; the worker continues
+ROUNDS_MAX = 256  # per request; the background worker collects the rest
 
 
 class GcService:
-    """Builds the worker."""
+    """Build the GC worker, and handle requests to collect garbage now or to read deletion records."""
 
     def __init__(
         self,
@@ -31,15 +31,21 @@ class GcService:
         unknown: Callable[[int, Address | None], Sequence[tuple[Address, int]]],
         forbidden: Callable[[], str],
     ) -> None:
-        """`unknown` as for `GcWorker`. `forbidden()`: why nothing may be collected at the moment; empty if it may."""
+        """`list_orphans` is passed on to `GcWorker`.
+
+        `forbidden()` returns why garbage collection is paused, or "" if it is not.
+        """
         self._context, self._catalog, self._fence, self._forbidden = context, context.catalog, fence, forbidden
-        strays = OrphanTracker(state, context.catalog, context.clock)
-        self.worker = GcWorker(context, unknown=unknown, strays=strays, slowest=self.slowest, forbidden=forbidden)
+        orphan_tracker = OrphanTracker(state, context.catalog, context.clock)
+        self.worker = GcWorker(
+            context, unknown=unknown, strays=orphan_tracker, slowest=self.slowest, forbidden=forbidden
+        )
 
     def slowest(self) -> int:
-        """The log index up to which all nodes have carried out deletions, except nodes that are out or removed.
+        """Return the log index up to which all storage nodes have carried out deletions, ignoring out and removed
+        nodes.
 
-        0 while one of them has not reported. A reported index stays true, because the node has it on disk.
+        Returns 0 while one of them has not reported. A reported index stays valid, because the node has it on disk.
         """
         reports, own = self._context.reports, self._context.node
         fences = [self._fence.up_to]
@@ -49,7 +55,10 @@ class GcService:
         return min(fences)
 
     def pending(self) -> PendingFree:
-        """The chunks that will be deleted. Blocks. StoreError."""
+        """Count the chunks that are waiting for deletion. Does blocking I/O.
+
+        Raises StoreError if the catalog cannot be read.
+        """
         pending = self._catalog.pending(self.slowest())
         next_s = -1.0
         cluster = self._catalog.cluster() if pending.oldest_ms >= 0 else None
@@ -64,14 +73,14 @@ class GcService:
         )
 
     @answers(AskVerdicts)
-    async def _ask_verdicts(self, exchange: Exchange, request: AskVerdicts) -> None:
-        verdict = await asyncio.to_thread(self._catalog.verdict, request.since)
-        await exchange.respond(VerdictTold(verdict.index, b"".join(verdict.addresses)))
+    async def _ask_deletion_records(self, exchange: Exchange, request: AskVerdicts) -> None:
+        record = await asyncio.to_thread(self._catalog.verdict, request.since)
+        await exchange.respond(VerdictTold(record.index, b"".join(record.addresses)))
 
     @answers(CollectNow)
     async def _collect(self, exchange: Exchange, request: CollectNow) -> None:
         await self._context.consensus.catch_up()
-        chunks, size_bytes = await asyncio.to_thread(self._due)
+        chunks, size_bytes = await asyncio.to_thread(self._collectable)
         off = self._forbidden()
         if not request.dry_run and not off:
             for _ in range(ROUNDS_MAX):
@@ -80,7 +89,7 @@ class GcService:
         pending = await asyncio.to_thread(self.pending)
         await exchange.respond(CollectReported(chunks, size_bytes, pending, off))
 
-    def _due(self) -> tuple[int, int]:
+    def _collectable(self) -> tuple[int, int]:
         cluster = self._catalog.cluster()
         return (
             self._catalog.collectable(cluster.log_ms - cluster.settings["grace_ms"]) if cluster is not None else (0, 0)

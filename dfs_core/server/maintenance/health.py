@@ -1,4 +1,8 @@
-"""The health of the cluster: the leader counts and reports it, every node shows the latest report with its age."""
+"""Publish the health of the cluster.
+
+The leader builds a health report from the audit's counts and sends it to all nodes. Every node shows the latest report
+together with its age.
+"""
 
 from __future__ import annotations
 
@@ -17,50 +21,53 @@ from dfs_core.replication.workers.audit import Audit, RepairProgress
 from dfs_core.server.api.dispatch import answers
 from dfs_core.transport.exchange import Exchange
 
-SHARE_S = 1.0  # between two different reports
+SHARE_S = 1.0  # the minimum time between two reports
 
-REPEAT_S = 3.0  # between two equal reports, which show that the leader still counts
+REPEAT_S = 3.0  # an unchanged report is repeated this often, to show that the leader is still auditing
 
-SILENT_S = 12.0  # of silence, after which a vault assumes that there is no leader
+SILENT_S = 12.0  # after this long without a report, a vault assumes that there is no leader
 
 LOOK_S = 1.0
 
-LASTS_S = 10.0  # until a worse state is recorded
+WORSE_STATE_DELAY_S = 10.0  # a worse state must last this long before it is recorded as an event
 
 _LEVELS = ("info", "warning", "error", "error")
 
 
 class HealthBoard:
-    """The latest report. Reports are ordered by the leader's term, then by their number."""
+    """Hold the latest health report that this node received. Reports are ordered by Raft term, then by number."""
 
     def __init__(self, context: NodeContext, leaderless: Callable[[], str] | None = None) -> None:
-        """On a full node, `leaderless()` returns why there is no leader, or an empty string if there is one. A vault
-        only notices that reports are missing.
+        """On a full node, `leaderless()` returns why there is no leader, or "" if there is one.
+
+        A vault passes None, and infers a missing leader from missing reports.
         """
         self._clock, self._events = context.clock, context.events
-        self._report, self._heard_at = HealthReport(), context.clock.now()
+        self._report, self._received_at = HealthReport(), context.clock.now()
         self._shown = ""
         self._leaderless = leaderless
 
     def receive(self, report: HealthReport) -> None:
-        """Take over a report, unless it is older or from an earlier leader."""
+        """Accept `report` as the latest one, unless it is older or from an earlier leader."""
         if report.state not in STATES or (report.term, report.number) < (self._report.term, self._report.number):
             return
-        self._report, self._heard_at = report, self._clock.now()
+        self._report, self._received_at = report, self._clock.now()
 
     def seen(self) -> HealthFound:
-        """The report, its age, and what follows from both."""
-        heard = bool(self._report.state)
-        silent_s = self._clock.now() - self._heard_at
-        state, reasons = as_seen(self._report.state, self._report.reasons, silent_s, leaderless=self._why(silent_s))
+        """Return the latest report, its age, and the health state to display given that age."""
+        has_report = bool(self._report.state)
+        silent_s = self._clock.now() - self._received_at
+        state, reasons = as_seen(
+            self._report.state, self._report.reasons, silent_s, leaderless=self._why_leaderless(silent_s)
+        )
         reasons = [self._events.named(reason) for reason in reasons]
-        return HealthFound(self._report, state, reasons, silent_s if heard else -1.0)
+        return HealthFound(self._report, state, reasons, silent_s if has_report else -1.0)
 
     @answers(GetHealth)
     async def _get_health(self, exchange: Exchange, _: GetHealth) -> None:
         await exchange.respond(self.seen())
 
-    def _why(self, silent_s: float) -> str:
+    def _why_leaderless(self, silent_s: float) -> str:
         if self._leaderless is not None:
             return self._leaderless()
         if silent_s < SILENT_S:
@@ -68,10 +75,10 @@ class HealthBoard:
         return advised(f"no leader has reported for {silent_s:.0f} s", START(it="the full nodes"), RESTORE())
 
     async def run(self) -> None:
-        """Tell watchers when the state changes, until cancelled.
+        """Notify watchers of each change in the health state until cancelled.
 
-        The list of events gets a worse state once it has lasted, since nodes that start or join are missing for a
-        moment, and a better one if the worse one is there.
+        A worse state enters the event log only after it has lasted for a while, because starting or joining nodes are
+        briefly missing. A better state enters it only if the worse one did.
         """
         recorded, worse_at = "", self._clock.now()
         while True:
@@ -83,7 +90,7 @@ class HealthBoard:
             worse = STATES.index(found.state) - STATES.index(recorded or HEALTHY)
             if worse <= 0:
                 worse_at = now
-            if worse < 0 or (worse > 0 and (found.state == LOST or now - worse_at >= LASTS_S)):
+            if worse < 0 or (worse > 0 and (found.state == LOST or now - worse_at >= WORSE_STATE_DELAY_S)):
                 before = f" (before: {recorded})" if recorded else ""
                 text = "; ".join((f"the cluster is {found.state}{before}", *found.reasons))
                 self._events.record(_LEVELS[STATES.index(found.state)], text)
@@ -93,16 +100,16 @@ class HealthBoard:
             await self._clock.sleep(LOOK_S)
 
 
-def in_words(drilled: Drilled) -> str:
-    """The result of the last test of a restore."""
+def describe_drill(drilled: Drilled) -> str:
+    """Describe the result of the last restore drill."""
     on = f"{datetime.datetime.fromtimestamp(drilled.at_ms / 1000, datetime.UTC):%Y-%m-%d}"
     if drilled.ok:
-        return f"a test on {on} could restore all {drilled.files:,} files"
-    return f"a test on {on} failed: {drilled.text}"
+        return f"a restore test on {on} could restore all {drilled.files:,} files"
+    return f"a restore test on {on} failed: {drilled.text}"
 
 
 class HealthSharer:
-    """On the leader: makes a report from the audit's counts and sends it to all nodes."""
+    """Build the health report from the audit's counts and send it to all nodes. Only the leader does this."""
 
     def __init__(
         self,
@@ -114,8 +121,12 @@ class HealthSharer:
         drilled: Callable[[], Drilled] = Drilled,
         behind: Callable[[], list[NodeId]] = list,
     ) -> None:
-        """`without_space()`: the nodes that have none for chunks. `sealed()`: the newest catalog snapshot that vaults
-        know. `drilled()`: the last test of a restore. `behind()`: the nodes that do not follow the log.
+        """The callbacks supply the parts of the report that do not come from the audit.
+
+        - `without_space()` returns the nodes with no free space for chunks.
+        - `sealed()` returns the newest catalog snapshot that the vaults know of.
+        - `drilled()` returns the result of the last restore drill.
+        - `behind()` returns the nodes that have stopped following the log.
         """
         self._node, self._members, self._peers = context.node, context.members, context.peers
         self._clock, self._consensus = context.clock, context.consensus
@@ -123,27 +134,28 @@ class HealthSharer:
         self._sealed, self._drilled, self._behind = sealed, drilled, behind
         self._progress = RepairProgress()
         self._report = HealthReport()
-        self._told: frozenset[NodeId] = frozenset()
+        self._recipients: frozenset[NodeId] = frozenset()
         self._shared_at = -REPEAT_S
 
     def share(self, audit: Audit) -> None:
-        """Called after each step of the audit. Sends a changed report once a second, an unchanged one every three
-        seconds.
+        """Send the health report if it is due: every second while it changes, otherwise every three seconds.
+
+        The audit calls this after each step.
         """
         now = self._clock.now()
         if now - self._shared_at < SHARE_S:
             return
         alive = self._peers.alive()
-        report = self._make(audit, now)
-        same = msgspec.structs.replace(report, number=self._report.number) == self._report and alive == self._told
+        report = self._build_report(audit, now)
+        same = msgspec.structs.replace(report, number=self._report.number) == self._report and alive == self._recipients
         if same and now - self._shared_at < REPEAT_S:
             return
-        self._report, self._told, self._shared_at = report, alive, now
+        self._report, self._recipients, self._shared_at = report, alive, now
         self._board.receive(report)
         for node in sorted(alive):
             self._peers.notify(node, ShareHealth(report))
 
-    def _make(self, audit: Audit, now: float) -> HealthReport:
+    def _build_report(self, audit: Audit, now: float) -> HealthReport:
         totals = audit.totals()
         reachable = self._peers.alive() | {self._node}
         state, reasons = judge_cluster(
@@ -176,5 +188,5 @@ class HealthSharer:
         answer, text = restorable(len(layout.vaults), full, missing, sealed)
         drilled, vaults = self._drilled(), len(layout.vaults)
         if drilled.at_ms and vaults:
-            text += f"; {in_words(drilled)}"
+            text += f"; {describe_drill(drilled)}"
         return VaultCover(answer, sealed.taken_ms, sealed.newer, vaults, missing, text, drilled)

@@ -1,7 +1,8 @@
-"""What can be deleted now to make room, how much each kind brings, and its deletion on request.
+"""List the kinds of data that can be deleted to free up space, with their sizes, and delete them on request.
 
-The leader answers, since it alone counts surplus copies. Versions are deleted one by one by their numbers, so a file
-that was stored meanwhile is never touched. Locked versions and those that S3 shows of a bucket stay.
+The leader handles these requests, because only it counts surplus copies. Versions are deleted individually by number,
+so a file stored in the meantime is never affected. Locked versions stay, and so do those that are visible through an S3
+bucket.
 """
 
 from __future__ import annotations
@@ -27,16 +28,16 @@ from dfs_core.server.members.return_grace import Returns
 from dfs_core.transport.exchange import Exchange
 
 DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS = "deleted", "unfinished", "copies", "removed", "versions"
-KINDS = (DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS)  # the cheapest first
-RESTED_MS = 3_600_000  # an upload without a new part for so long is taken for abandoned
-ROWS = 1024  # versions read at once
-CHUNKS_AT_ONCE = 65_536
-PARTS_MOST = 1_000_000
-LEADER_S = 600.0
+KINDS = (DELETED, UNFINISHED, COPIES, REMOVED, VERSIONS)  # the least valuable first
+ABANDONED_AFTER_MS = 3_600_000  # a multipart upload without a new part for this long counts as abandoned
+PAGE_ROWS = 1024  # versions per catalog query
+DELETE_BATCH_CHUNKS = 65_536
+PARTS_MAX = 1_000_000
+LEADER_TIMEOUT_S = 600.0
 
 
-class _Old(NamedTuple):
-    """Versions of a key that nobody reads unless he looks into the past."""
+class _OldVersions(NamedTuple):
+    """Deletable versions of one key: its noncurrent versions, or the history of a removed key."""
 
     kind: str
     key: str
@@ -44,7 +45,7 @@ class _Old(NamedTuple):
 
 
 class ReclaimApi:
-    """One for each full node."""
+    """Handle `FreeSpace` requests on a full node: report what can be deleted, and delete the chosen kinds."""
 
     def __init__(
         self,
@@ -58,53 +59,56 @@ class ReclaimApi:
         forbidden: Callable[[], str],
         in_background: Callable[[asyncio.Task[None]], None],
     ) -> None:
-        """`surplus()`: the number of copies on nodes where they do not belong, as the leader has counted them.
+        """`surplus()` returns the leader's count of copies on nodes where they do not belong.
 
-        `forbidden()`: why nothing may be deleted now; empty if it may.
+        `forbidden()` returns why garbage collection is paused, or "" if it is not.
         """
         self._forbidden = forbidden
         self._context, self._catalog, self._reader, self._levels = context, context.catalog, reader, levels
-        self._discarding, self._returns, self._surplus = discarding, returns, surplus
+        self._aborted_uploads, self._return_grace, self._surplus = discarding, returns, surplus
         self._in_background = in_background
 
     @answers(FreeSpace)
     async def _free(self, exchange: Exchange, request: FreeSpace) -> None:
         if unknown := [kind for kind in request.kinds if kind not in KINDS]:
-            raise InvalidInput(f"{unknown[0]!r} is none of {', '.join(KINDS)}")
+            raise InvalidInput(f"{unknown[0]!r} is not one of {', '.join(KINDS)}")
         consensus = self._context.consensus
         if not consensus.leads:
             if consensus.leader is None:
                 raise NoMajority([])
-            answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_S)
+            answer = await self._context.peers.call(consensus.leader, request, timeout_s=LEADER_TIMEOUT_S)
             await exchange.respond(answer)
             return
         if request.kinds and (why := self._forbidden()):
             raise Refused("held", why)
         await consensus.catch_up()
-        found = await asyncio.to_thread(self._look, self._surplus())
+        found = await asyncio.to_thread(self._estimate, self._surplus())
         if request.kinds:
             await self._delete(request.kinds)
         await exchange.respond(found)
 
-    def _look(self, surplus: int) -> FreeableFound:
-        """Blocks: reads the manifests of all old versions."""
+    def _estimate(self, surplus: int) -> FreeableFound:
+        """Estimate how much space each kind of deletion would free.
+
+        Does blocking I/O, and reads the manifests of all old versions.
+        """
         catalog, cluster = self._catalog, self._catalog.cluster()
         assert cluster is not None, "the leader has applied the first entry"
         counts = catalog.counts()
         average = counts.chunk_bytes // max(1, counts.chunks)
-        parts = catalog.silent_parts(cluster.log_ms - RESTED_MS, PARTS_MOST)
+        parts = catalog.silent_parts(cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
         of_parts = ((part, version.number) for part in parts if (version := catalog.current(part)) is not None)
         kinds = [
             Freeable(DELETED, counts.unreferenced, counts.unreferenced_bytes),
-            Freeable(UNFINISHED, len(parts), self._only_of(of_parts)),
+            Freeable(UNFINISHED, len(parts), self._exclusive_bytes(of_parts)),
             Freeable(COPIES, surplus, surplus * average // max(1, cluster.copies)),
         ]
-        all_old = [*self._old()]
+        all_old = [*self._old_versions()]
         for kind in (REMOVED, VERSIONS):
             old = [each for each in all_old if each.kind == kind]
             numbers = ((each.key, number) for each in old for number in each.numbers)
             count = len(old) if kind == REMOVED else sum(len(each.numbers) for each in old)
-            kinds.append(Freeable(kind, count, self._only_of(numbers)))
+            kinds.append(Freeable(kind, count, self._exclusive_bytes(numbers)))
         held = [
             HeldOn(str(node), report.held)
             for node, report in sorted(self._context.reports.items())
@@ -112,8 +116,8 @@ class ReclaimApi:
         ]
         return FreeableFound(kinds, held)
 
-    def _only_of(self, versions: Iterator[tuple[str, int]]) -> int:
-        """The size of the chunks to which only these versions refer."""
+    def _exclusive_bytes(self, versions: Iterator[tuple[str, int]]) -> int:
+        """Return the total size of the chunks that only `versions` reference."""
         counted: dict[bytes, list[int]] = {}
         for key, number in versions:
             version = self._catalog.version(key, number)
@@ -124,10 +128,10 @@ class ReclaimApi:
         references = self._catalog.references(counted)
         return sum(size for address, (count, size) in counted.items() if references[address] == count)
 
-    def _old(self) -> Iterator[_Old]:
+    def _old_versions(self) -> Iterator[_OldVersions]:
         locked, buckets, after = self._catalog.locked(), BucketVersions(self._reader), ""
         while True:
-            histories, after = self._catalog.histories(after, ROWS)
+            histories, after = self._catalog.histories(after, PAGE_ROWS)
             for key, rows in histories:
                 if is_hidden(key):
                     continue
@@ -135,7 +139,7 @@ class ReclaimApi:
                 numbers = [row.number for row in (rows if is_removed else rows[:-1])]
                 kept = {row.number for row in rows if row.number in locked} | buckets.kept(key, rows)
                 if numbers := without(numbers, rows, kept):
-                    yield _Old(REMOVED if is_removed else VERSIONS, key, numbers)
+                    yield _OldVersions(REMOVED if is_removed else VERSIONS, key, numbers)
             if not after:
                 return
 
@@ -144,15 +148,15 @@ class ReclaimApi:
         assert cluster is not None, "it was read before"
         if UNFINISHED in kinds:
             wall_ms = int(self._context.clock.wall() * 1000)
-            parts = await asyncio.to_thread(self._catalog.silent_parts, cluster.log_ms - RESTED_MS, PARTS_MOST)
+            parts = await asyncio.to_thread(self._catalog.silent_parts, cluster.log_ms - ABANDONED_AFTER_MS, PARTS_MAX)
             await self._propose([Remove(self._context.token(ID_BYTES), part, wall_ms, purge=True) for part in parts])
         if REMOVED in kinds or VERSIONS in kinds:
             await self._levels.reach(SERVES_OBJECTS)
-            old = await asyncio.to_thread(lambda: [each for each in self._old() if each.kind in kinds])
+            old = await asyncio.to_thread(lambda: [each for each in self._old_versions() if each.kind in kinds])
             numbers = [(each.key, number) for each in old for number in each.numbers]
             await self._propose([EndVersion(self._context.token(ID_BYTES), key, number) for key, number in numbers])
         if COPIES in kinds:
-            self._returns.spare_no_more()
+            self._return_grace.spare_no_more()
         self._in_background(asyncio.create_task(self._delete_unreferenced(), name="free"))
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> None:
@@ -162,10 +166,10 @@ class ReclaimApi:
                     raise Refused(outcome.reason, outcome.text)
 
     async def _delete_unreferenced(self) -> None:
-        """Delete the chunks of all deleted files without waiting for the grace time."""
-        self._discarding.hurry()
-        while rows := await asyncio.to_thread(self._catalog.unreferenced, CHUNKS_AT_ONCE):
+        """Delete all unreferenced chunks without waiting for the grace period."""
+        self._aborted_uploads.hurry()
+        while rows := await asyncio.to_thread(self._catalog.unreferenced, DELETE_BATCH_CHUNKS):
             chunks = {address: size for address, size, _ in rows}
-            await self._discarding.discard(chunks, at_once=True, insists=True)
+            await self._aborted_uploads.discard(chunks, at_once=True, insists=True)
             if set(chunks) <= await asyncio.to_thread(self._catalog.known_chunks, list(chunks)):
-                return  # nothing may be deleted now, or stores count on all of them
+                return  # no progress: GC is paused, or uploads have pinned all of these chunks

@@ -1,4 +1,4 @@
-"""Requests of clients about repair: workers, scrub, verifying, and replacing or giving up lost chunks."""
+"""Handle client requests about repair: control workers and scrub, verify copies, and restore or give up lost data."""
 
 from __future__ import annotations
 
@@ -36,18 +36,18 @@ from dfs_core.transport.exchange import Exchange
 
 HURRY_TIMEOUT_S = 5.0
 
-SHOWN = ("resync", "rebalance", "audit")  # workers that make or move copies
+REPAIR_WORKERS = ("resync", "rebalance", "audit")  # workers that make or move copies
 
 
 class WorkersApi:
-    """Handlers about the background work of this node, on vaults too."""
+    """Handle requests that show or control this node's background workers. Vaults serve them too."""
 
     def __init__(
         self, context: NodeContext, *, scrub: Scrub, crew: WorkerPool, hurry: Callable[[], Awaitable[None]]
     ) -> None:
-        """`hurry` starts all waiting repairs of this node."""
+        """`hurry` starts all pending repairs of this node."""
         self._node, self._peers, self._members = context.node, context.peers, context.members
-        self._events, self._scrub, self._crew, self._hurry = context.events, scrub, crew, hurry
+        self._events, self._scrub, self._worker_pool, self._hurry = context.events, scrub, crew, hurry
 
     @answers(GetScrub)
     async def _get_scrub(self, exchange: Exchange, _: GetScrub) -> None:
@@ -55,21 +55,21 @@ class WorkersApi:
 
     @answers(StartScrub)
     async def _start_scrub(self, exchange: Exchange, _: StartScrub) -> None:
-        if self._crew.status(self._scrub.name).paused:
+        if self._worker_pool.status(self._scrub.name).paused:
             raise InvalidInput(advised("scrub is paused on this node", RESUME(name="scrub")))
         status = await self._scrub.start_now()
-        self._crew.hurry(self._scrub.name)
-        self._events.record("info", f"scrub: all {status.total:,} chunks of this node are checked now, on request")
+        self._worker_pool.hurry(self._scrub.name)
+        self._events.record("info", f"scrub: checking all {status.total:,} chunks of this node now, on request")
         await exchange.respond(status)
 
     @answers(GetWorkers)
     async def _get_workers(self, exchange: Exchange, _: GetWorkers) -> None:
-        await exchange.respond(WorkersListed(self._crew.listing()))
+        await exchange.respond(WorkersListed(self._worker_pool.listing()))
 
     @answers(SetWorker)
     async def _set_worker(self, exchange: Exchange, request: SetWorker) -> None:
-        status = await self._crew.set(request.name, request.action, request.pace, request.hours)
-        done = {"pause": "is paused", "resume": "continues"}.get(request.action, f"has the pace {status.pace:g}")
+        status = await self._worker_pool.set(request.name, request.action, request.pace, request.hours)
+        done = {"pause": "was paused", "resume": "was resumed"}.get(request.action, f"now has pace {status.pace:g}")
         self._events.record("info", f"worker {status.name} {done}, on request")
         await exchange.respond(status)
 
@@ -77,14 +77,14 @@ class WorkersApi:
     async def _start_repair(self, exchange: Exchange, _: StartRepair) -> None:
         await self._hurry()
         others = [each.node for each in self._members.layout.members if each.is_node and each.node != self._node]
-        heard = await asyncio.gather(*(self._ask(node) for node in others))
-        silent = [str(node) for node, answered in zip(others, heard, strict=True) if not answered]
+        responded = await asyncio.gather(*(self._hurry_peer(node) for node in others))
+        silent = [str(node) for node, answered in zip(others, responded, strict=True) if not answered]
         hurried = [str(self._node), *(str(node) for node in others if str(node) not in silent)]
-        self._events.record("info", f"repair: {len(hurried)} nodes start all waiting repairs now, on request")
-        workers = [status for status in self._crew.listing() if status.name in SHOWN]
+        self._events.record("info", f"repair: {len(hurried)} nodes are starting all pending repairs now, on request")
+        workers = [status for status in self._worker_pool.listing() if status.name in REPAIR_WORKERS]
         await exchange.respond(RepairStarted(hurried, silent, workers))
 
-    async def _ask(self, node: NodeId) -> bool:
+    async def _hurry_peer(self, node: NodeId) -> bool:
         try:
             await self._peers.call(node, HurryRepair(), timeout_s=HURRY_TIMEOUT_S)
         except DfsError:
@@ -93,18 +93,18 @@ class WorkersApi:
 
 
 class VersionRepairApi:
-    """Handlers about the chunks of one key, on a full node: verify copies, restore lost chunks, give up versions."""
+    """Handle requests about one key on a full node: verify its copies, restore lost chunks, or give up versions."""
 
     def __init__(
         self, context: FullContext, *, lookup: Lookup, facts: KeyFacts, verifier: Verifier, mender: FileRepairer
     ) -> None:
-        self._consensus, self._events, self._lookup, self._facts = context.consensus, context.events, lookup, facts
-        self._verifier, self._mender = verifier, mender
+        self._consensus, self._events, self._lookup, self._describer = context.consensus, context.events, lookup, facts
+        self._verifier, self._repairer = verifier, mender
 
     @answers(MendFile)
-    async def _mend(self, exchange: Exchange, request: MendFile) -> None:
+    async def _repair_file(self, exchange: Exchange, request: MendFile) -> None:
         opened = await self._lookup.find_for_change(check_key(request.key), request.version)
-        await exchange.respond(await self._mender.mend(opened, exchange))
+        await exchange.respond(await self._repairer.mend(opened, exchange))
 
     @answers(GiveUpVersions)
     async def _give_up(self, exchange: Exchange, request: GiveUpVersions) -> None:
@@ -112,7 +112,7 @@ class VersionRepairApi:
         if not 0 < len(request.versions) <= LIST_PAGE_MAX or min(request.versions) < 1:
             raise InvalidInput(f"give 1 to {LIST_PAGE_MAX} version numbers")
         await catch_up_or_fail(self._consensus)
-        gone = await self._mender.give_up(key, request.versions)
+        gone = await self._repairer.give_up(key, request.versions)
         if gone:
             self._events.record("warning", f"{len(gone)} versions of {key!r} were given up, on request")
         await exchange.respond(VersionsGivenUp(key, gone))
@@ -120,7 +120,7 @@ class VersionRepairApi:
     @answers(VerifyKey)
     async def _verify(self, exchange: Exchange, request: VerifyKey) -> None:
         opened = await self._lookup.find(request.key, version=request.version)
-        addresses = await self._facts.addresses(opened.version)
+        addresses = await self._describer.addresses(opened.version)
 
         async def progress(done: int) -> None:
             await exchange.event(VerifyProgressed(done, len(addresses)))

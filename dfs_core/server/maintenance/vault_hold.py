@@ -1,7 +1,7 @@
-"""The hold of a vault in its node: how long it lasts, who may end it, and the alarms that the vault raises by itself.
+"""Run a vault's deletion hold: set its duration, release it on request, and raise the vault's own alarms.
 
-All of this is decided on the vault's machine: by its settings, its running time and its disk. Full nodes may be in the
-hands of the one against whom the vault holds its chunks, so nothing that they say makes the hold shorter.
+All of this is decided on the vault's machine, from its settings, its running time and its disk. The hold protects
+against an attacker who controls the full nodes, so no message from a full node may shorten it.
 """
 
 from __future__ import annotations
@@ -32,32 +32,33 @@ from dfs_core.store.vault_reader import open_past
 from dfs_core.transport.exchange import Exchange
 
 DAY_S = 86_400.0
-HOLD_S_DEFAULT = 30 * DAY_S  # of a new vault
+HOLD_S_DEFAULT = 30 * DAY_S  # for a new vault
 LOOK_S = 60.0
-MUCH = 0.1  # of what the vault has, ordered away within a day
-SNAPSHOTS_BYTES = int(BYTES_S * DAY_S)  # replaced catalog snapshots are ordered away every day
+MASS_DELETION_FRACTION = 0.1  # the fraction of the vault's data whose deletion within a day raises an alarm
+SNAPSHOTS_BYTES = int(BYTES_S * DAY_S)  # normal daily deletions: superseded catalog snapshots
 NO_SNAPSHOT_S = 2 * DAY_S
-ALONE_S = 3600.0
-SEARCH_PACE = 2.0  # a step of looking for snapshots is followed by a pause this many times as long
+ISOLATED_S = 3600.0
+SEARCH_PACE = 2.0  # each step of the search for snapshots is followed by a pause this many times as long
 _END = object()
 
 
 async def with_hold(store: ChunkStore, folder: DataFolder, config: NodeConfig, clock: Clock) -> ChunkStore:
-    """`store`, or a `HoldingStore` on a vault that has a hold.
+    """Wrap `store` in a `DeletionHoldStore` if this node is a vault with a deletion hold; otherwise return it as is.
 
-    New vaults have one. One that was made by an older program gets it with the setting `hold`. Other nodes ignore the
-    setting `capacity`: DFS_CAPACITY may still be set from their 'init' or 'join'. ConfigError: only vaults have a hold.
+    New vaults have a hold. A vault created by an older release gets one through the setting `hold`. Nodes without a
+    hold ignore the setting `capacity`, because DFS_CAPACITY may still be set from their 'init' or 'join'. Raises
+    ConfigError if `hold` is set on a node that is not a vault.
     """
     marker = folder.marker
     if marker.role != "vault":
         if config.hold:
-            raise ConfigError(f"{folder.path}: 'hold' is a setting of vaults; this is a {marker.role} node")
+            raise ConfigError(f"{folder.path}: the setting 'hold' is only for vaults, and this is a {marker.role} node")
         return store
     if marker.format < HOLDING and not config.hold_s:
         return store
     await asyncio.to_thread(folder.hold)
     index = await asyncio.to_thread(open_held, folder.path / HELD_NAME)
-    hold_s = HOLD_S_DEFAULT if index.hold_s is None else index.hold_s  # settings may be lost, the hold must not be
+    hold_s = HOLD_S_DEFAULT if index.hold_s is None else index.hold_s  # the hold must survive a lost config file
     await asyncio.to_thread(index.set_hold, hold_s if config.hold_s is None else config.hold_s)
     ceiling_bytes = marker.capacity if config.capacity_bytes is None else config.capacity_bytes
     holding = HoldingStore(store, index, clock, ceiling_bytes=ceiling_bytes)
@@ -66,12 +67,12 @@ async def with_hold(store: ChunkStore, folder: DataFolder, config: NodeConfig, c
 
 
 class VaultHold:
-    """Lets the hold of this vault pass, and raises alarms."""
+    """Free a vault's held chunks when their deletion hold expires, and raise alarms on signs of an attack."""
 
     def __init__(self, context: NodeContext, store: HoldingStore, facts: NodeFacts) -> None:
         self.store, self._index, self._facts = store, store.index, facts
         self._events, self._clock, self._members = context.events, context.clock, context.members
-        self._peers, self._near_at = context.peers, context.clock.now()
+        self._peers, self._full_node_seen_at = context.peers, context.clock.now()
         self._alarms: dict[str, str] = {}
         facts.hold_s = self._index.hold_s or 0.0
 
@@ -79,15 +80,18 @@ class VaultHold:
         return list(self._alarms.values())
 
     async def note_known_roots(self, roots: Mapping[Address, int]) -> None:
-        """Note the roots of snapshots, with their sizes, that the record of arrivals lacks. `run` finds all others."""
+        """Record those of `roots` that the vault has but whose arrival it has not recorded yet.
+
+        `roots` maps the root addresses of catalog snapshots to their sizes. `run` searches for any other roots.
+        """
         await self.store.take_over_notes()
         for root, size_bytes in roots.items():
-            if await self.store.has(root):  # the first record counts
+            if await self.store.has(root):  # an existing record is not overwritten
                 now = self.store.up_s, self._clock.wall()
                 await asyncio.to_thread(self._index.add_root, root, size_bytes, *now)
 
     async def run(self) -> None:
-        """Work for ever."""
+        """Expire held chunks, update the alarms and search for unrecorded snapshot roots, until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.store.run(self._freed))
             group.create_task(self._watch())
@@ -95,19 +99,19 @@ class VaultHold:
                 group.create_task(self._find_roots())
 
     async def _find_roots(self) -> None:
-        """Note the roots among all chunks, once: without them, what a vault has cannot be had back."""
+        """Scan all chunks once for snapshot roots and record them. Without a root, no file can be recovered."""
         notes = self._index.notes
         notes.begin()
         while not notes.are_complete:
             try:
-                past = await asyncio.to_thread(open_past, self._facts.config.chunks or self._index.path.parent)
-                await self._note_roots(past.look_through())
+                reader = await asyncio.to_thread(open_past, self._facts.config.chunks or self._index.path.parent)
+                await self._record_roots(reader.look_through())
                 notes.finish()
             except DfsError as error:
-                self._events.record("warning", f"this vault cannot look for catalog snapshots yet: {error}")
+                self._events.record("warning", f"this vault cannot search for catalog snapshots yet: {error}")
             await self._clock.sleep(LOOK_S)
 
-    async def _note_roots(self, found: Iterator[Root | None]) -> None:
+    async def _record_roots(self, found: Iterator[Root | None]) -> None:
         while True:
             began = self._clock.now()
             root = await asyncio.to_thread(next, found, _END)
@@ -119,7 +123,7 @@ class VaultHold:
                 return
 
     def _freed(self, chunks: int) -> None:
-        self._events.record("info", f"{chunks} chunks were deleted after their hold")
+        self._events.record("info", f"{chunks} chunks were freed at the end of their deletion hold")
 
     # -- alarms
 
@@ -128,11 +132,14 @@ class VaultHold:
             try:
                 await self.update_alarms()
             except StoreError as error:
-                self._events.record("warning", f"this vault cannot watch over its chunks: {error}")
+                self._events.record("warning", f"this vault cannot check for suspicious deletions: {error}")
             await self._clock.sleep(LOOK_S)
 
     async def update_alarms(self) -> None:
-        """Look for signs that somebody deletes, fills or cuts off. Full nodes may lie, so `health` is not enough."""
+        """Check for signs that an attacker is deleting this vault's data, filling its disk or isolating it.
+
+        The cluster's health report is not enough for this, because full nodes may be compromised.
+        """
         usage, now = await self.store.usage(), self._clock.now()
         up_s, index = self.store.up_s, self._index
         await asyncio.to_thread(index.set_snapshot, self._facts.snapshot, up_s)
@@ -140,25 +147,27 @@ class VaultHold:
         gone = await asyncio.to_thread(index.chosen, up_s - DAY_S)
         linked = [self._members.member(node) for node in self._peers.alive()]
         if any(member is not None and member.role == "full" for member in linked):
-            self._near_at = now
+            self._full_node_seen_at = now
         own = self._members.member(self._facts.node)
         offered, ceiling = own.capacity if own else 0, self.store.ceiling_bytes or 0
         whole = usage.stored_bytes + usage.held_bytes
         found = {
-            "deleted": f"{gone.size_bytes * 100 // whole}% of what this vault has was ordered away within a day"
-            if gone.size_bytes > MUCH * whole + SNAPSHOTS_BYTES
+            "deleted": f"{gone.size_bytes * 100 // whole}% of this vault's data was deleted by the cluster within a day"
+            if gone.size_bytes > MASS_DELETION_FRACTION * whole + SNAPSHOTS_BYTES
             else "",
-            "snapshots": "this vault has heard of no new catalog snapshot for two days"
+            "snapshots": "this vault has received no new catalog snapshot for two days"
             if up_s - index.snapshot_s > NO_SNAPSHOT_S
             else "",
-            "full": advised("this vault is full, also of chunks that were ordered away and are still held", SEE_HELD())
+            "full": advised("this vault is full, partly with deleted chunks under its deletion hold", SEE_HELD())
             if usage.held_bytes and not usage.free_bytes
             else "",
-            "alone": "no full node has had a link to this vault for an hour" if now - self._near_at > ALONE_S else "",
+            "alone": "no full node has connected to this vault for an hour"
+            if now - self._full_node_seen_at > ISOLATED_S
+            else "",
         }
         if offered > ceiling:
             found["capacity"] = advised(
-                f"the layout counts on {offered >> 20:,} MiB here, and this vault stores at most {ceiling >> 20:,} MiB",
+                f"the layout expects {offered >> 20:,} MiB here, but this vault stores at most {ceiling >> 20:,} MiB",
                 FIT_CAPACITY(node=self._facts.node.short, mib=ceiling >> 20),
             )
         for kind, text in found.items():
@@ -168,25 +177,25 @@ class VaultHold:
 
 
 class HoldApi:
-    """Handlers about what this node holds: for its owner on this machine, and for the owner of the recovery sheet."""
+    """Handle requests about the deletion hold, from local clients and from the owner of the recovery sheet."""
 
     def __init__(self, store: ChunkStore, folder: Path, events: EventBus) -> None:
         self._store = store if isinstance(store, HoldingStore) else None
-        self._folder, self._events = folder, events
+        self._data_dir, self._events = folder, events
 
     @answers(FindHeld)
     async def _find(self, exchange: Exchange, request: FindHeld) -> None:
         if self._store is None:
             raise NotAllowed(
                 advised(
-                    "this node deletes at once what it is ordered to. Only vaults can hold it",
-                    HOLD(file=self._folder / CONFIG_NAME),
+                    "this node has no deletion hold and deletes chunks immediately. Only vaults can have one",
+                    HOLD(file=self._data_dir / CONFIG_NAME),
                 )
             )
         await self._store.save()
-        found = await asyncio.to_thread(_choose, self._store.index, request)
+        found = await asyncio.to_thread(_find_held, self._store.index, request)
         if request.release:
-            self._events.record("warning", f"{found.chunks} held chunks are deleted now, as asked on this machine")
+            self._events.record("warning", f"{found.chunks} held chunks are being deleted now, on a local request")
             await self._store.free()
         await exchange.respond(found)
 
@@ -194,13 +203,15 @@ class HoldApi:
     async def _ask_arrivals(self, exchange: Exchange, request: AskArrivals) -> None:
         roots: list[Root] = []
         if self._store is not None:
-            roots = await asyncio.to_thread(read_roots, self._folder / HELD_NAME, max(0, request.skip), ARRIVALS_MAX)
-        told = [Arrival(root.address.digest, root.size_bytes, root.age_s, int(root.wall_s * 1000)) for root in roots]
-        await exchange.respond(ArrivalsTold(told))
+            roots = await asyncio.to_thread(read_roots, self._data_dir / HELD_NAME, max(0, request.skip), ARRIVALS_MAX)
+        arrivals = [
+            Arrival(root.address.digest, root.size_bytes, root.age_s, int(root.wall_s * 1000)) for root in roots
+        ]
+        await exchange.respond(ArrivalsTold(arrivals))
 
 
-def _choose(index: HeldIndex, request: FindHeld) -> HeldFound:
-    """Blocks. What is chosen is due from then on, if it is to be released."""
+def _find_held(index: HeldIndex, request: FindHeld) -> HeldFound:
+    """Count the held chunks that match `request`, and end their hold if `request.release` is set. Does blocking I/O."""
     hold_s = index.hold_s or 0.0
     deleted_s, arrived_s = (
         index.up_at(wall_ms / 1000) if wall_ms else None

@@ -1,1 +1,1 @@
-"""Who belongs to the cluster, where its nodes are reached, and what they tell each other about themselves."""
+"""Cluster membership: which nodes belong to the cluster, their addresses, and the status that they report."""

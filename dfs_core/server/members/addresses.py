@@ -1,6 +1,4 @@
-"""The addresses under which nodes can be reached: finding this node's own, announcing them, and keeping those of
-others.
-"""
+"""Network addresses of nodes: detect and announce this node's addresses, and keep track of those of its peers."""
 
 from __future__ import annotations
 
@@ -23,13 +21,13 @@ from dfs_core.server.config import NodeConfig
 from dfs_core.transport.discovery import Announcement, Discovery, cluster_tag, interfaces_of, node_tag
 from dfs_core.transport.listener import check_tcp, why_no_listener
 
-_FAMILIES = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # hosts that mean all addresses of the machine
+_FAMILIES = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}  # wildcard hosts, which listen on all interfaces
 
-# reserved for documentation; nothing is sent there
-_OUTSIDE = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
+# Used to look up the default route. These addresses are reserved for documentation, and nothing is sent to them.
+_ROUTE_PROBES = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}
 
-# Networks between this machine and its containers. On other machines, the same addresses lead elsewhere.
-_INSIDE = ("docker", "br-", "veth", "virbr", "vmnet", "vboxnet", "lxc", "lxd", "podman", "cni", "flannel")
+# Name prefixes of container and VM interfaces. On other machines, their addresses lead to different hosts.
+_VIRTUAL_INTERFACES = ("docker", "br-", "veth", "virbr", "vmnet", "vboxnet", "lxc", "lxd", "podman", "cni", "flannel")
 
 RECORDS_SHARED_MAX = 128
 
@@ -37,10 +35,10 @@ SEQUENCES_A_BOOT = 1 << 20
 
 
 def own_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str, ...]:
-    """The addresses that this node announces: the configured ones, else the one it listens on.
+    """Return this node's addresses: `advertise` if it is set, otherwise the address that the node listens on.
 
-    If it listens on all addresses: first the one that it uses for outgoing connections, then those on its other
-    networks.
+    For a wildcard listen address, return the source address of the default route first, then the addresses on the
+    machine's other networks.
     """
     if advertise:
         return tuple(advertise)
@@ -48,16 +46,17 @@ def own_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str
     family = _FAMILIES.get(host)
     if family is None:
         return (_join(host, port),)
-    routed = source_address(_OUTSIDE[family], family)
-    found = dict.fromkeys((*([routed] if routed else []), *_on_networks(family)))
+    routed = source_address(_ROUTE_PROBES[family], family)
+    found = dict.fromkeys((*([routed] if routed else []), *_interface_addresses(family)))
     loopback = "127.0.0.1" if family == socket.AF_INET else "::1"
     return tuple(_join(address, port) for address in list(found)[:ADDRESSES_MAX] or [loopback])
 
 
 def announced_addresses(listen: str, port: int, advertise: Sequence[str]) -> tuple[str, ...]:
-    """The addresses that this node signs: `own_addresses`, or none if it listens everywhere and has no network.
+    """Return the addresses to sign and send to peers: `own_addresses`, without loopback for a wildcard listener.
 
-    Peers would replace its last good address by a loopback address, which leads each of them to itself.
+    The result is empty if such a machine has no network. Peers would otherwise replace its last good address with a
+    loopback address, and connect to themselves.
     """
     found = own_addresses(listen, port, advertise)
     if advertise or listen.rpartition(":")[0].strip("[]") not in _FAMILIES:
@@ -66,7 +65,7 @@ def announced_addresses(listen: str, port: int, advertise: Sequence[str]) -> tup
 
 
 def check_listening(listen: str) -> None:
-    """Check that this machine can listen there now. ConfigError: it cannot; the text says what would work."""
+    """Check that this machine can listen on `listen`. Raises ConfigError, with a suggested fix, if it cannot."""
     host, port = check_listen(listen)
     try:
         check_tcp(host, port)
@@ -79,7 +78,10 @@ def _join(host: str, port: int) -> str:
 
 
 def source_address(target: str, family: socket.AddressFamily) -> str:
-    """The source address of this machine for `target`. Connecting a datagram socket sends nothing."""
+    """Return the local address from which this machine would reach `target`, or "" if there is no route.
+
+    No packet is sent: connecting a datagram socket only selects a route.
+    """
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.connect((target, 9))
@@ -88,8 +90,8 @@ def source_address(target: str, family: socket.AddressFamily) -> str:
         return ""
 
 
-def _on_networks(family: socket.AddressFamily) -> list[str]:
-    """The addresses on this machine's networks. Container networks count only if there are no others."""
+def _interface_addresses(family: socket.AddressFamily) -> list[str]:
+    """Return the addresses of this machine's interfaces. Container networks are used only if there are no others."""
     import ifaddr  # only needed for nodes that listen on all addresses
 
     found: dict[bool, list[str]] = {False: [], True: []}
@@ -99,52 +101,56 @@ def _on_networks(family: socket.AddressFamily) -> list[str]:
                 continue
             address = ipaddress.ip_address(each.ip if isinstance(each.ip, str) else each.ip[0])
             if not (address.is_loopback or address.is_link_local):
-                found[str(adapter.name).startswith(_INSIDE)].append(str(address))
+                found[str(adapter.name).startswith(_VIRTUAL_INTERFACES)].append(str(address))
     return found[False] or found[True]
 
 
 class AddressBook:
-    """The newest signed addresses of every node, including this one. Each record is verified by its own signature."""
+    """The latest signed address record of every node, including this one. Each record is signed by its own node."""
 
-    def __init__(self, kept: Sequence[bytes], found: Callable[[NodeId, tuple[str, ...]], None]) -> None:
-        """`kept`: the records that were read from disk. `found(node, addresses)` is called for each newer record,
-        and for these.
+    def __init__(self, saved: Sequence[bytes], on_addresses: Callable[[NodeId, tuple[str, ...]], None]) -> None:
+        """`saved` holds the records that were read from disk.
+
+        `on_addresses(node, addresses)` is called for each of them, and later for each newer record.
         """
         self._records: dict[NodeId, AddressRecord] = {}
-        self._found = found
+        self._on_addresses = on_addresses
         self._own: AddressRecord | None = None
         self._signed = 0
-        for record in kept:
+        for record in saved:
             self.receive(record)
 
     def sign_own(self, identity: Identity, addresses: tuple[str, ...], boot: int) -> None:
-        """Make a new record for this node. It outranks earlier ones of this start and of earlier starts."""
+        """Sign a new address record for this node. It supersedes all records of this and earlier incarnations."""
         self._own = AddressRecord.signed(identity, addresses, boot * SEQUENCES_A_BOOT + self._signed)
         self._signed += 1
         self._records.pop(identity.node_id, None)
 
     @property
     def own(self) -> bytes:
-        """This node's own record, encoded; empty before there is one."""
+        """This node's encoded address record, or empty bytes before the first one is signed."""
         return self._own.encode() if self._own else b""
 
     def receive(self, data: bytes) -> AddressRecord | None:
-        """Take over a record if it is genuine and newer. Returns the record, or None. Never raises."""
+        """Accept an encoded record if it is validly signed and newer than the known one. Never raises.
+
+        Returns the decoded record, or None if it was ignored.
+        """
         try:
             record = AddressRecord.decode(data)
         except InvalidInput:
             return None
         if self._own is not None and record.node == self._own.node:
-            return None  # only this node makes records of itself
+            return None  # this node is the only source of its own records
         known = self._records.get(record.node)
         if known is not None and known.sequence >= record.sequence:
             return None
         self._records[record.node] = record
-        self._found(record.node, record.addresses)
+        self._on_addresses(record.node, record.addresses)
         return record
 
     def to_share(self) -> list[bytes]:
-        """The records for a peer that has just connected."""
+        """Return the encoded records to send to a peer that has just connected."""
         own = [self._own] if self._own else []
         return [record.encode() for record in [*own, *self._records.values()][:RECORDS_SHARED_MAX]]
 
@@ -160,11 +166,11 @@ LOOK_S = 10.0
 
 
 class AddressAnnouncer:
-    """Looks up this node's addresses regularly, and tells all peers when they change.
+    """Poll this node's addresses, and announce them to all peers when they change.
 
-    Laptops move between networks, and machines start before their network does. Connected peers are told at once;
-    others read the new addresses in the next HELLO. Call `announce` once before `run`, as soon as `facts.listen`
-    is known.
+    Laptops move between networks, and machines start before their network is up. Connected peers are notified
+    immediately; others get the new addresses in the next HELLO. Call `announce` once before `run`, as soon as
+    `facts.listen` is known.
     """
 
     def __init__(
@@ -175,21 +181,22 @@ class AddressAnnouncer:
         book: AddressBook,
         outside: Callable[[], tuple[str, ...]] = tuple,
     ) -> None:
-        """`outside`: further addresses, at which a router lets others in."""
+        """`outside()` returns the external addresses that a router forwards to this node."""
         self._peers, self._clock, self._identity = context.peers, context.clock, identity
-        self._facts, self._book, self._outside = facts, book, outside
+        self._facts, self._address_book, self._outside = facts, book, outside
 
     async def run(self) -> None:
-        """Look every ten seconds, until cancelled."""
+        """Check for changed addresses every ten seconds until cancelled."""
         while True:
             await self._clock.sleep(LOOK_S)
             if await self.announce():
                 _log.info("this node can now be reached at %s", ", ".join(self._facts.advertise))
 
     async def announce(self) -> bool:
-        """Sign the addresses of this node and tell its peers, if they changed. False: they did not, or there are none.
+        """Sign this node's addresses and send them to its peers. Return False if they are unchanged or there are none.
 
-        At the start, some peers may have connected already. The record also proves the number of this start to them.
+        The first call sends them too, because some peers may have connected already. The record also proves this node's
+        incarnation number to them.
         """
         facts = self._facts
         port = int(facts.listen.rpartition(":")[2])
@@ -200,17 +207,17 @@ class AddressAnnouncer:
         if not found or found == facts.advertise:
             return False
         facts.advertise = found
-        self._book.sign_own(self._identity, found, facts.boot)
+        self._address_book.sign_own(self._identity, found, facts.boot)
         for node in sorted(self._peers.alive()):
-            self._peers.notify(node, ShareAddresses([self._book.own]))
+            self._peers.notify(node, ShareAddresses([self._address_book.own]))
         return True
 
 
-ANNOUNCED_MAX = 512  # nodes of this cluster whose announcements are remembered, members or not
+ANNOUNCED_MAX = 512  # the most nodes of this cluster, members or not, whose mDNS announcements are remembered
 
 
 def uses_mdns(config: NodeConfig) -> bool:
-    """Whether a node with these settings uses mDNS; by default not if only this machine can reach it."""
+    """Return whether a node with this configuration uses mDNS. By default it does unless it listens on loopback."""
     if config.mdns != "auto":
         return config.mdns == "on"
     interfaces = interfaces_of(config.listen)
@@ -218,30 +225,30 @@ def uses_mdns(config: NodeConfig) -> bool:
 
 
 class LanDiscovery:
-    """Announces this node on the local network by mDNS, and dials the announced addresses of other members.
+    """Announce this node on the local network by mDNS, and dial the addresses that other members announce.
 
-    Nodes find each other again this way after all of them got new addresses. A node that is no member may be about
-    to join, so its announcement is remembered, up to ANNOUNCED_MAX. No start waits for this.
+    This lets nodes find each other after all of them have changed addresses. A node that is not a member may be about
+    to join, so its announcement is remembered too, up to ANNOUNCED_MAX. Startup never waits for discovery.
     """
 
     def __init__(self, context: NodeContext, listen: str) -> None:
-        """`listen`: the node's listen address with its port."""
+        """`listen` is the node's listen address, including the port."""
         self._tag, self._members, self._peers = cluster_tag(context.cluster), context.members, context.peers
         self._announced: dict[str, tuple[str, ...]] = {}
         self._listen, self._own = listen, Announcement(self._tag, node_tag(context.node), ())
         context.members.listen(self._members_changed)
 
     async def run(self) -> None:
-        """Announce and listen where the network allows it, until cancelled; then withdraw the announcement."""
+        """Announce this node and listen for peers until cancelled, then withdraw the announcement."""
         discovery: Discovery | None = None
         try:
             while True:
                 addresses = await asyncio.to_thread(self._addresses)
                 if discovery is None or addresses != self._own.addresses:
-                    if discovery is not None:  # the library knows only the interfaces that existed at its start
+                    if discovery is not None:  # the library uses only the interfaces that existed when it started
                         await discovery.close()
                     self._own = replace(self._own, addresses=addresses)
-                    discovery = Discovery(self._heard, interfaces=interfaces_of(self._listen))
+                    discovery = Discovery(self._on_announcement, interfaces=interfaces_of(self._listen))
                     await discovery.start(self._own if addresses else None)
                 await asyncio.sleep(LOOK_S)
         finally:
@@ -252,12 +259,12 @@ class LanDiscovery:
         found = announced_addresses(self._listen, int(self._listen.rpartition(":")[2]), ())
         return tuple(address for address in found if not address.startswith("["))
 
-    def _heard(self, found: Announcement) -> None:
-        if found.cluster != self._tag or found.node == self._own.node:
+    def _on_announcement(self, announcement: Announcement) -> None:
+        if announcement.cluster != self._tag or announcement.node == self._own.node:
             return
-        if found.node not in self._announced and len(self._announced) >= ANNOUNCED_MAX:
+        if announcement.node not in self._announced and len(self._announced) >= ANNOUNCED_MAX:
             return
-        self._announced[found.node] = found.addresses
+        self._announced[announcement.node] = announcement.addresses
         self._members_changed(self._members.known)
 
     def _members_changed(self, known: MembersKnown) -> None:

@@ -1,7 +1,8 @@
-"""After entries were applied: updates this node's member list and settings, and tells watchers which keys changed.
+"""React to applied log entries: update this node's member list and settings, and notify watchers of changed keys.
 
-Applying does not wait for this: changes are queued, and read from the catalog in a separate task. The queue of keys is
-bounded. A changed member list is never missed, because it is always read as a whole.
+Applying entries never waits for this: changes are queued, and a separate task reads them from the catalog. The queue of
+keys is bounded, so key events can be dropped. A change of the member list is never missed, because the list is always
+read as a whole.
 """
 
 from __future__ import annotations
@@ -19,16 +20,18 @@ from dfs_core.replication.log.context import FullContext
 from dfs_core.replication.log.members import members_in
 from dfs_core.server.api.keys import KeyFacts
 
-_MISSED_AT_ONCE = 256
+_MISSED_PAGE_ROWS = 256
 
 
 class ApplyListener:
-    """Passes changes of the catalog on to the other parts of the node."""
+    """Propagate catalog changes to the member list, the settings and the event bus."""
 
-    def __init__(self, context: FullContext, facts: KeyFacts, settings: Callable[[Mapping[str, int]], None]) -> None:
-        """`settings` is called with the cluster's settings at the start and after each change."""
+    def __init__(
+        self, context: FullContext, describer: KeyFacts, settings: Callable[[Mapping[str, int]], None]
+    ) -> None:
+        """`settings` is called with the cluster's settings at startup and after each change."""
         self._catalog, self._members, self._events = context.catalog, context.members, context.events
-        self._facts, self._settings = facts, settings
+        self._describer, self._settings = describer, settings
         self._keys: dict[tuple[str, int], None] = {}
         self._dropped = 0
         self._reload = True
@@ -36,7 +39,7 @@ class ApplyListener:
         self._reloading = asyncio.Lock()
 
     def applied(self, results: Sequence[Applied]) -> None:
-        """Queue the changes of applied entries. Called in the event loop."""
+        """Queue the changes made by newly applied entries. Runs in the event loop."""
         for result in results:
             for change in result.changes:
                 if isinstance(change, KeyChanged):
@@ -52,29 +55,32 @@ class ApplyListener:
             self._wake.set()
 
     def reload_soon(self) -> None:
-        """Read everything again: a snapshot has replaced the catalog. Nobody knows which keys it changed."""
+        """Schedule a reload after a snapshot has replaced the catalog.
+
+        The changed keys are unknown, so watchers are notified that events were dropped.
+        """
         self._events.publish(EventsDropped(1))
         self._reload = True
         self._wake.set()
 
     async def run(self) -> None:
-        """Pass on the current state, then all changes, until cancelled."""
+        """Load the members and settings, then propagate each change until cancelled."""
         while True:
             if self._reload:
                 self._reload = False
                 await self.reload()
             keys, self._keys = list(self._keys), {}
             if keys:
-                await self._tell(keys)
+                await self._publish(keys)
             if not self._keys and not self._reload:
                 self._wake.clear()
                 await self._wake.wait()
 
     async def reload(self) -> None:
-        """Read members and settings from the catalog. On return, this node follows everything applied before the
+        """Read the members and settings from the catalog. On return, they reflect every entry applied before the
         call.
         """
-        async with self._reloading:  # keeps two readings in their order
+        async with self._reloading:  # keeps an older read from overwriting a newer one
             known = await asyncio.to_thread(members_in, self._catalog)
             cluster = await asyncio.to_thread(self._catalog.cluster)
             self._members.offer(known)
@@ -82,21 +88,21 @@ class ApplyListener:
                 self._settings(cluster.settings)
 
     async def missed(self, since: int) -> AsyncGenerator[KeyChangedEvent, None]:
-        """The changes whose versions are stored and have greater numbers than `since`, in the order of the log."""
-        while found := await asyncio.to_thread(self._catalog.stored_after, since, _MISSED_AT_ONCE):
+        """Yield an event for each stored version with a number above `since`, in log order."""
+        while found := await asyncio.to_thread(self._catalog.stored_after, since, _MISSED_PAGE_ROWS):
             for version in found:
                 if not is_hidden(version.key):
-                    yield KeyChangedEvent(self._facts.entry(version))
+                    yield KeyChangedEvent(self._describer.entry(version))
             since = found[-1].number
 
-    async def _tell(self, keys: list[tuple[str, int]]) -> None:
-        if not self._events.watched:  # reading each version again would cost a tenth of storing it
+    async def _publish(self, keys: list[tuple[str, int]]) -> None:
+        if not self._events.watched:  # reading each version back would add a tenth to the cost of storing it
             self._dropped = 0
             return
         for version in await asyncio.to_thread(self._versions, keys):
-            self._events.publish(KeyChangedEvent(self._facts.entry(version)))
+            self._events.publish(KeyChangedEvent(self._describer.entry(version)))
         for key, number in keys:
-            if not number:  # a purged key has no row that could be read
+            if not number:  # a purged key has no row left to read
                 self._events.publish(KeyChangedEvent(KeyEntry(key, 0, 0, 0, 0, 0, 0, removed=True)))
         if self._dropped:
             count, self._dropped = self._dropped, 0

@@ -1,7 +1,7 @@
-"""Examining the links between this node and all others, for `dfs-core doctor`.
+"""Test the connectivity between this node and all others, for `dfs-core doctor`.
 
-Two nodes need only one link, so a closed port may stay unnoticed until the node that dials is gone. Here every other
-node opens a link of its own, at the addresses that this node has announced, and tells its clock.
+Two nodes need only one connection, so a closed port can go unnoticed for as long as its node dials out. In this test,
+every other node opens a new connection to the addresses that this node has announced, and reports its wall clock.
 """
 
 from __future__ import annotations
@@ -20,22 +20,25 @@ from dfs_core.server.api.dispatch import answers
 from dfs_core.server.api.node_names import NameBook
 from dfs_core.transport.exchange import Exchange
 
-DIAL_S = 6.0
-ANSWER_S = 8.0
+DIAL_TIMEOUT_S = 6.0
+RESPONSE_TIMEOUT_S = 8.0
 
 
 class ExaminingApi:
-    """Handlers for clients and peers, on vaults too."""
+    """Handle a client's request for a connectivity test, and a peer's request to dial it back. Vaults serve both."""
 
     def __init__(
         self,
         context: NodeContext,
         names: NameBook,
-        is_habit: Callable[[NodeId], bool],
+        is_often_offline: Callable[[NodeId], bool],
         forwarded: Callable[[], Collection[str]],
     ) -> None:
-        """`is_habit()`: whether a node often goes and comes back. `forwarded()`: this node's addresses at a router."""
-        self._is_habit, self._forwarded = is_habit, forwarded
+        """`is_often_offline(node)` returns whether that node regularly goes offline and comes back.
+
+        `forwarded()` returns the external addresses that a router forwards to this node.
+        """
+        self._is_often_offline, self._forwarded = is_often_offline, forwarded
         self._node, self._mesh, self._members = context.node, context.peers, context.members
         self._clock, self._names = context.clock, names
 
@@ -43,11 +46,11 @@ class ExaminingApi:
     async def _examine(self, exchange: Exchange, _: ExamineCluster) -> None:
         others = [each for each in self._members.layout.members if each.is_node and each.node != self._node]
         found = await asyncio.gather(*(self._examine_one(member.node) for member in others))
-        habits = [
-            msgspec.structs.replace(each, away_s=member.away_ms / 1000, often_away=self._is_habit(member.node))
+        members = [
+            msgspec.structs.replace(each, away_s=member.away_ms / 1000, often_away=self._is_often_offline(member.node))
             for each, member in zip(found, others, strict=True)
         ]
-        await exchange.respond(ClusterExamined(habits))
+        await exchange.respond(ClusterExamined(members))
 
     async def _examine_one(self, node: NodeId) -> MemberExamined:
         who, name = str(node), self._names.label(node)
@@ -56,22 +59,25 @@ class ExaminingApi:
         if not self._names.knows(node):
             return MemberExamined(who, name)
         try:
-            visited = await self._mesh.call(node, AskVisit(), timeout_s=ANSWER_S)
+            visited = await self._mesh.call(node, AskVisit(), timeout_s=RESPONSE_TIMEOUT_S)
         except DfsError as error:
             return MemberExamined(who, name, error=self._names.in_text(str(error)))
         assert isinstance(visited, Visited)
         ahead_ms = visited.wall_ms - int(self._clock.wall() * 1000)
         forwarded = visited.address if visited.address in self._forwarded() else ""
-        no_way_back = self._names.in_text(visited.error)
-        return MemberExamined(who, name, "", no_way_back, ahead_ms, asked=True, forwarded=forwarded)
+        dial_back_error = self._names.in_text(visited.error)
+        return MemberExamined(who, name, "", dial_back_error, ahead_ms, asked=True, forwarded=forwarded)
 
     @answers(AskVisit)
-    async def _visit(self, exchange: Exchange, _: AskVisit) -> None:
-        asking = exchange.link.peer
-        assert asking is not None, "only members may ask"
+    async def _dial_back(self, exchange: Exchange, _: AskVisit) -> None:
+        requester = exchange.link.peer
+        assert requester is not None, "only members send this request"
         try:
-            async with asyncio.timeout(DIAL_S):
-                address, failure = await self._mesh.reach(asking)
+            async with asyncio.timeout(DIAL_TIMEOUT_S):
+                address, failure = await self._mesh.reach(requester)
         except TimeoutError:
-            address, failure = "", f"no answer at {', '.join(self._mesh.addresses(asking))} within {DIAL_S:.0f} s"
+            address, failure = (
+                "",
+                f"no response at {', '.join(self._mesh.addresses(requester))} within {DIAL_TIMEOUT_S:.0f} s",
+            )
         await exchange.respond(Visited(int(self._clock.wall() * 1000), failure, address))

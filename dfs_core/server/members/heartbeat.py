@@ -1,10 +1,11 @@
-"""Tells peers every second how this node is, and new peers the addresses of all nodes.
+"""Send this node's status report to its peers every second, and the addresses of all nodes to each new peer.
 
-If every node told all others every second, the traffic of a node would grow with the cluster. So a report without
-urgent news goes to ten peers at a time, in turn. Urgent is what other nodes act on; it goes to all at once.
+If every node reported to all others every second, each node's traffic would grow with the cluster. A routine report
+therefore goes to ten peers at a time, round-robin. A report is urgent if a value that other nodes act on has changed,
+and then goes to all peers immediately.
 
-Where no log brings it, the heartbeat also keeps the member list up to date: on a vault, and on a full node that hears
-no leader. The leader may be a node that joined while this one was away.
+The heartbeat also polls for the member list where the log does not deliver it: on a vault, and on a full node without a
+leader. The leader may be a node that joined while this one was offline.
 """
 
 from __future__ import annotations
@@ -30,11 +31,11 @@ from dfs_core.store.node_state import NodeState
 
 ASK_MEMBERS_TIMEOUT_S = 5.0
 
-TOLD_AT_ONCE = 10  # peers that hear a report without urgent news
+TOLD_AT_ONCE = 10  # the number of peers that receive a routine report
 
 
 class Heartbeat:
-    """Sends the reports."""
+    """Send this node's report to its peers every second, and poll for the member list if the log does not supply it."""
 
     def __init__(
         self,
@@ -45,59 +46,60 @@ class Heartbeat:
         report: Callable[[], Awaitable[NodeReport]],
         follows_log: Callable[[], bool],
     ) -> None:
-        """`follows_log()`: the member list currently comes from this node's own catalog."""
+        """`follows_log()` returns whether the member list currently comes from this node's own catalog."""
         self._peers, self._members, self._clock = context.peers, context.members, context.clock
-        self._book, self._names, self._report, self._follows_log = book, names, report, follows_log
+        self._address_book, self._names, self._report, self._follows_log = book, names, report, follows_log
         self._last: NodeReport | None = None
-        self._told_last: NodeId | None = None
-        self._asked_last: NodeId | None = None
+        self._last_recipient: NodeId | None = None
+        self._last_polled: NodeId | None = None
 
     def greet(self, node: NodeId) -> None:
-        """Tell a new peer the addresses and names of all nodes, and this node's last report.
+        """Send a newly connected peer the addresses and names of all nodes, and this node's last report.
 
-        Some requests wait until all members have reported, such as the first one for an access key.
+        The report is sent right away because some requests, such as creating the first access key, wait until all
+        members have reported.
         """
-        self._peers.notify(node, ShareAddresses(self._book.to_share(), self._names.to_share()))
+        self._peers.notify(node, ShareAddresses(self._address_book.to_share(), self._names.to_share()))
         if self._last is not None:
             self._peers.notify(node, ReportNode(self._last))
 
     async def tell(self, node: NodeId) -> None:
-        """Send this node a report now, or make one if it is this one."""
+        """Refresh this node's report now, and send it to `node` if that is a reachable peer."""
         report = await self._report()
         if node in self._peers.alive():
             self._peers.notify(node, ReportNode(report))
 
     async def run(self) -> None:
-        """Report every second, until cancelled."""
+        """Send a report every second until cancelled."""
         while True:
             report = await self._report()
             for node in self._recipients(report):
                 self._peers.notify(node, ReportNode(report))
             if not self._follows_log():
-                await self._ask_members()
+                await self._poll_members()
             await self._clock.sleep(PING_INTERVAL_S)
 
     def _recipients(self, report: NodeReport) -> list[NodeId]:
-        """The peers for this report: all if it is urgent, else the next ones in turn."""
+        """Choose the peers that receive `report`: all if it is urgent, otherwise the next ones in round-robin order."""
         alive = sorted(self._peers.alive())
         urgent = self._last is None or _relevant(report) != _relevant(self._last)
         self._last = report
         if urgent or len(alive) <= TOLD_AT_ONCE:
             return alive
-        told = [node for node in alive if self._told_last is not None and node <= self._told_last]
-        chosen = [*alive[len(told) :], *told][:TOLD_AT_ONCE]
-        self._told_last = chosen[-1]
+        served = [node for node in alive if self._last_recipient is not None and node <= self._last_recipient]
+        chosen = [*alive[len(served) :], *served][:TOLD_AT_ONCE]
+        self._last_recipient = chosen[-1]
         return chosen
 
-    async def _ask_members(self) -> None:
-        """Ask one full node for a newer member list; each time another one, because the last may be out of date too."""
+    async def _poll_members(self) -> None:
+        """Request a newer member list from one full node, rotating among them because any one may be out of date."""
         alive = sorted(self._peers.alive())
-        passed = [node for node in alive if self._asked_last is not None and node <= self._asked_last]
+        passed = [node for node in alive if self._last_polled is not None and node <= self._last_polled]
         for node in [*alive[len(passed) :], *passed]:
             member = self._members.member(node)
             if member is None or not member.holds_secrets:
                 continue
-            self._asked_last = node
+            self._last_polled = node
             try:
                 known = await self._peers.call(
                     node, AskMembers(self._members.revision), timeout_s=ASK_MEMBERS_TIMEOUT_S
@@ -110,7 +112,7 @@ class Heartbeat:
 
 
 def _relevant(report: NodeReport) -> NodeReport:
-    """The report without the figures that no node acts on."""
+    """Return `report` reduced to the values that other nodes act on, so that a difference means it is urgent."""
     return msgspec.structs.replace(
         report,
         started_s=0.0,
@@ -136,45 +138,45 @@ _log = logging.getLogger(__name__)
 
 
 def remembered_members(state: NodeState) -> MembersKnown:
-    """The member list as it was saved last; at the first start an empty one. Blocks."""
-    kept = state.get(MEMBERS_NAME)
-    if kept is None:
+    """Load the last saved member list, or an empty one on the first start. Does blocking I/O."""
+    saved = state.get(MEMBERS_NAME)
+    if saved is None:
         return MembersKnown(0, COPIES_DEFAULT, [])
-    return msgspec.msgpack.decode(kept, type=MembersKnown)
+    return msgspec.msgpack.decode(saved, type=MembersKnown)
 
 
 def save_members(folder: Path, known: MembersKnown) -> None:
-    """Save the member list of a node that is not running. Blocks."""
+    """Save the member list in the data directory of a node that is not running. Does blocking I/O."""
     with closing(NodeState(folder / "state.sqlite")) as state:
         state.put(MEMBERS_NAME, msgspec.msgpack.encode(known))
 
 
 class PeerRecords:
-    """Saves what others told this node: the member list, signed addresses and signed names.
+    """Save what this node learns from its peers: the member list, signed addresses and signed names.
 
-    It writes in the background. A lost write costs a question to a peer, not data.
+    Writes happen in the background. A lost write loses no data, because the peers can supply the records again.
     """
 
     def __init__(self, node: NodeId, state: NodeState, book: AddressBook, names: NameBook) -> None:
-        self._node, self._state, self._book, self._names = node, state, book, names
+        self._node, self._state, self._address_book, self._names = node, state, book, names
 
     def keep_members(self, known: MembersKnown) -> None:
-        """Save a newer member list."""
+        """Save a newer member list in the background."""
         if known.revision:
             value = msgspec.msgpack.encode(known)
             task = asyncio.get_running_loop().run_in_executor(None, self._state.put, MEMBERS_NAME, value)
             task.add_done_callback(_log_failure)
 
     def hear_address(self, data: bytes) -> None:
-        """Take over a signed address record, and save it if it is newer and not this node's own."""
-        record = self._book.receive(data)
+        """Process a signed address record, and save it if it is newer and belongs to another node."""
+        record = self._address_book.receive(data)
         if record is not None and record.node != self._node:
             asyncio.get_running_loop().run_in_executor(
                 None, self._state.keep_address_record, record.node, data, record.sequence
             ).add_done_callback(_log_failure)
 
     def hear_names(self, records: Sequence[bytes]) -> None:
-        """Take over signed name records, and save all if a name is new."""
+        """Process signed name records, and save all names if any of them changed."""
         changed = [self._names.receive(record) for record in records]
         if any(changed):
             asyncio.get_running_loop().run_in_executor(
@@ -185,6 +187,6 @@ class PeerRecords:
 def _log_failure(done: asyncio.Future[None]) -> None:
     error = None if done.cancelled() else done.exception()
     if isinstance(error, DfsError):
-        _log.warning("not saved: %s", error)
+        _log.warning("cannot save the members, addresses or names received from peers: %s", error)
     elif error is not None:
         raise error

@@ -1,4 +1,4 @@
-"""Showing, previewing and changing the layout for clients."""
+"""Handle client requests to show, preview and change the layout: each node's zone, capacity and state."""
 
 from __future__ import annotations
 
@@ -36,10 +36,13 @@ LEADER_TIMEOUT_S = 5.0
 
 
 class LayoutApi:
-    """Handlers on a full node. A change is a log entry, so it applies on every node from the same entry on."""
+    """Handle layout requests on a full node. A change is a log entry, so all nodes apply it at the same log index."""
 
     def __init__(self, context: FullContext, facts: NodeFacts, held_by: HeldBy, levels: Levels) -> None:
-        """`held_by(node)`: how many referenced chunks the node holds, -1 unknown. Only the leader knows."""
+        """`held_by(node)` returns how many referenced chunks that node holds, or -1 if that is unknown.
+
+        Only the leader has these counts.
+        """
         self._levels = levels
         self._consensus, self._catalog, self._peers = context.consensus, context.catalog, context.peers
         self._events, self._token, self._facts, self._held_by = context.events, context.token, facts, held_by
@@ -48,30 +51,34 @@ class LayoutApi:
     async def _get(self, exchange: Exchange, _: GetLayout) -> None:
         stale = not await self._consensus.catch_up()
         layout = await asyncio.to_thread(self._catalog.layout)
-        now, stored_bytes, _exact = await self._previewed(layout, layout)
-        room = await asyncio.to_thread(room_in, layout, self._facts.all_reports())
+        now, stored_bytes, _exact = await self._estimate(layout, layout)
+        space = await asyncio.to_thread(room_in, layout, self._facts.all_reports())
         placed = {share.node: share.before_bytes for share in now.shares}
-        held_by = await self._leaders_count() if exchange.link.role in CLIENTS else self._held_by
+        held_by = await self._leader_counts() if exchange.link.role in CLIENTS else self._held_by
         nodes = [
             self._node(member, placed.get(member.node, 0), held_by(member.node))
             for member in layout.members
             if member.is_node
         ]
         await exchange.respond(
-            LayoutFound(layout.revision, layout.wanted_copies(), nodes, now.usable_before, stored_bytes, stale, room)
+            LayoutFound(layout.revision, layout.wanted_copies(), nodes, now.usable_before, stored_bytes, stale, space)
         )
 
-    async def _leaders_count(self) -> HeldBy:
-        """As `held_by` on the leader. An older leader refuses to tell."""
+    async def _leader_counts(self) -> HeldBy:
+        """Return a `held_by` function with the leader's chunk counts.
+
+        Falls back to this node's own `held_by` if the leader is unreachable, or runs an older release that rejects the
+        request.
+        """
         leader = self._consensus.leader
         if leader is None or self._consensus.leads:
             return self._held_by
         try:
-            told = await self._peers.call(leader, GetLayout(), timeout_s=LEADER_TIMEOUT_S)
+            response = await self._peers.call(leader, GetLayout(), timeout_s=LEADER_TIMEOUT_S)
         except DfsError:
             return self._held_by
-        assert isinstance(told, LayoutFound)
-        held = {each.node: each.held_chunks for each in told.nodes}
+        assert isinstance(response, LayoutFound)
+        held = {each.node: each.held_chunks for each in response.nodes}
         return lambda node: held.get(str(node), -1)
 
     def _node(self, member: Member, placed_bytes: int, held_chunks: int) -> LayoutNode:
@@ -98,7 +105,7 @@ class LayoutApi:
         await self._consensus.catch_up()
         before = await asyncio.to_thread(self._catalog.layout)
         after = changed(before, _edits(request.changes), request.copies or None)
-        found, _, exact = await self._previewed(before, after)
+        found, _, exact = await self._estimate(before, after)
         await exchange.respond(
             LayoutPreviewed(
                 revision=before.revision,
@@ -112,13 +119,17 @@ class LayoutApi:
                 lost_chunks=found.lost_chunks,
                 nodes=[NodeBytes(str(share.node), share.before_bytes, share.after_bytes) for share in found.shares],
                 exact=exact,
-                refused=why_not(after),
+                refused=rejection_reason(after),
                 storing_after=len(after.storing()),
             )
         )
 
-    async def _previewed(self, before: Layout, after: Layout) -> tuple[Preview, int, bool]:
-        """The preview, the bytes of one copy of everything, and whether all chunks were counted instead of a sample."""
+    async def _estimate(self, before: Layout, after: Layout) -> tuple[Preview, int, bool]:
+        """Estimate the effect of changing the layout from `before` to `after`.
+
+        Returns the preview, the size of one copy of all chunks, and whether all chunks were counted rather than a
+        sample.
+        """
         up = {self._facts.node, *self._peers.alive()}
 
         reports = self._facts.all_reports()
@@ -151,7 +162,7 @@ class LayoutApi:
             )
         edits = _edits(request.changes)
         after = changed(before, edits)
-        if why := why_not(after):
+        if why := rejection_reason(after):
             raise Refused("layout", why)
         if any(edit.away_ms or edit.witness for edit in edits.values()):
             await self._levels.reach(COMES_AND_GOES)
@@ -169,18 +180,21 @@ class LayoutApi:
                 outcome = await self._consensus.propose(command)
                 if outcome.reason:
                     raise Refused(outcome.reason, outcome.text)
-            self._events.record("info", f"layout changed: {_told(member, edit)}")
+            self._events.record("info", f"layout changed: {_describe_change(member, edit)}")
 
 
-def why_not(after: Layout) -> str:
-    """Why this layout must not be applied; empty if it may."""
+def rejection_reason(after: Layout) -> str:
+    """Return why the layout `after` must be rejected, or "" if it is acceptable."""
     if not after.storing():
         return "no node would be left to store chunks"
     return ""
 
 
 def _edits(changes: Sequence[MemberChange]) -> dict[NodeId, MemberEdit]:
-    """The changes by node. InvalidInput: a node is named twice, or the state cannot be set by hand."""
+    """Validate the requested changes and return them by node.
+
+    Raises InvalidInput if a node appears twice, a value is out of range, or the state cannot be set manually.
+    """
     edits: dict[NodeId, MemberEdit] = {}
     for change in changes:
         node = NodeId.parse(change.node)
@@ -192,10 +206,10 @@ def _edits(changes: Sequence[MemberChange]) -> dict[NodeId, MemberEdit]:
             )
         if change.capacity == 0:  # in the log, 0 means unchanged
             raise InvalidInput(
-                f"a capacity is at least 1 byte; 'dfs-core drain {node.short}' moves all chunks off a node"
+                f"the capacity must be at least 1 byte; 'dfs-core drain {node.short}' moves all chunks off a node"
             )
         if change.away_s is not None and not 0 <= change.away_s <= AWAY_S_MAX:  # also refuses NaN
-            raise InvalidInput(f"a node may be away for up to {AWAY_S_MAX / 86400:.0f} days")
+            raise InvalidInput(f"a node may be offline for at most {AWAY_S_MAX / 86400:.0f} days")
         edits[node] = MemberEdit(
             change.zone,
             change.capacity,
@@ -218,14 +232,12 @@ def _command(command_id: bytes, member: Member, edit: MemberEdit) -> SetMember:
     )
 
 
-def _told(member: Member, edit: MemberEdit) -> str:
+def _describe_change(member: Member, edit: MemberEdit) -> str:
     parts = [member.node.short]
     parts += [f"zone {edit.zone or 'none'}"] if edit.zone is not None else []
     parts += [f"{edit.capacity:,} bytes"] if edit.capacity is not None else []
     parts += [edit.state] if edit.state is not None else []
     if edit.away_ms is not None:
-        parts.append(
-            f"may be away for {edit.away_ms / 3_600_000:,.0f} h" if edit.away_ms else "is expected to be there"
-        )
+        parts.append(f"may be offline for {edit.away_ms / 3_600_000:,.0f} h" if edit.away_ms else "must stay online")
     parts += ["votes" if edit.witness else "does not vote"] if edit.witness is not None else []
     return ", ".join(parts)

@@ -1,4 +1,4 @@
-"""Inviting and removing members, on a full node."""
+"""Handle requests to invite and remove members, on a full node."""
 
 from __future__ import annotations
 
@@ -26,22 +26,23 @@ NAMED_MAX = 5
 
 
 class Removal:
-    """Decides whether a node may be removed. Not if files or all but one of their copies would be lost, except with
-    force.
+    """Decide whether a member may be removed.
+
+    Unless it is forced, a removal is refused if it would lose files or leave only one copy of them.
     """
 
     def __init__(
         self, context: FullContext, names: NameBook, only_on: Callable[[NodeId, int], Awaitable[ItemsListed]]
     ) -> None:
-        """`only_on` as `Auditing.only_on`."""
+        """`only_on(node, limit)` lists versions that would be lost without that node; see `AuditService.only_on`."""
         self._me, self._members, self._catalog = context.node, context.members, context.catalog
         self._consensus, self._peers = context.consensus, context.peers
         self._names, self._only_on = names, only_on
 
     def named(self, name: str) -> NodeId:
-        """The member with this name or beginning of its id, also an operator. InvalidInput: there is none, or several.
+        """Return the id of the member, node or operator, that has this name or id prefix.
 
-        The text of the error lists the operators, because no other command does.
+        Raises InvalidInput unless exactly one member matches. The error message lists the operators.
         """
         if len(name) == 2 * NodeId.size:
             return NodeId.parse(name.lower())
@@ -54,11 +55,14 @@ class Removal:
             raise InvalidInput(f"{error}, and 'dfs-core rm' removes a key{more}") from error
 
     async def check(self, node: NodeId, force: bool) -> None:
-        """Return if `node` may be removed. Refused: files would be lost, or this is not known yet; the text names
-        files.
+        """Check that `node` may be removed.
 
-        Missing copies can be made again from other nodes. The second to last node with copies must stay if more
-        than one copy is wanted, because copies could not be made again. An operator has no copies.
+        Raises Refused if `node` is this node or not a member, or if the voters would lose their majority. Unless
+        `force` is set, also raises it if files would be lost (the message names some) or if that is not known yet.
+
+        Missing copies are no obstacle, because the other nodes can restore them. But if the target is more than one
+        copy, the second-to-last storage node must stay, since no node would be left for a second copy. An operator has
+        no copies.
         """
         name = node.short
         member = self._members.member(node)
@@ -70,7 +74,7 @@ class Removal:
             raise Refused(
                 "majority",
                 advised(
-                    f"nothing could be stored without {name}, since too many other voters are away", START(it="them")
+                    f"nothing could be stored without {name}, since too many other voters are offline", START(it="them")
                 ),
             )
         if force or member.role == "operator":
@@ -87,27 +91,29 @@ class Removal:
             ) from error
         if found.items or found.key:
             steps = (START(it="it"), FORGET_LOST(it="it"))
-            is_there = node in self._peers.alive()
-            raise Refused("last_copies", advised(_text(name, found), *((DRAIN(node=name),) if is_there else steps)))
+            is_reachable = node in self._peers.alive()
+            raise Refused(
+                "last_copies", advised(_lost_files_text(name, found), *((DRAIN(node=name),) if is_reachable else steps))
+            )
         if self._leaves_one(member) and await asyncio.to_thread(self._catalog.keeps_files):
             raise Refused(
                 "one_copy",
                 advised(
-                    f"only one copy of each file would be left, but {self._members.layout.copies} are wanted", ADD()
+                    f"only one copy of each file would be left, but the target is {self._members.layout.copies}", ADD()
                 ),
             )
 
     def _leaves_one(self, member: Member) -> bool:
-        """Whether only one node with copies would remain although more are wanted.
+        """Return whether removing `member` would leave a single storage node although the target is several copies.
 
-        Nodes that are out or draining do not count: their copies are on other nodes.
+        Nodes that are out or draining do not count, because their copies are placed on other nodes.
         """
         layout = self._members.layout
-        keeping = [each for each in layout.members if each.stores_chunks and each.state == "joined"]
-        return layout.copies > 1 and member in keeping and len(keeping) == 2
+        storing = [each for each in layout.members if each.stores_chunks and each.state == "joined"]
+        return layout.copies > 1 and member in storing and len(storing) == 2
 
 
-def _text(name: str, found: ItemsListed) -> str:
+def _lost_files_text(name: str, found: ItemsListed) -> str:
     named = [f"{item.key!r} (version {item.version})" for item in found.items[:NAMED_MAX]]
     more = " and more" if found.key or len(found.items) > NAMED_MAX else ""
     files = ", ".join(named) if named else "some files"
@@ -115,7 +121,7 @@ def _text(name: str, found: ItemsListed) -> str:
 
 
 class ClusterApi:
-    """Handlers about members on a full node."""
+    """Handle requests to invite and remove members, and a witness's query for the log position, on a full node."""
 
     def __init__(self, context: FullContext, *, admission: Admission, removal: Removal, levels: Levels) -> None:
         self._consensus, self._events, self._members = context.consensus, context.events, context.members
@@ -126,13 +132,13 @@ class ClusterApi:
         if exchange.link.role == "operator" and request.role == "full":
             raise NotAllowed("an operator cannot invite full nodes; create the invitation on a full node")
         if request.can and request.role != "operator":
-            raise InvalidInput("only operators have limited rights: add --role operator")
-        if request.can not in ("", "manage"):  # below this level, every node would let them do everything
+            raise InvalidInput("only operators can have limited permissions: add --role operator")
+        if request.can not in ("", "manage"):  # below this feature level, nodes would ignore the restriction
             await self._levels.reach(LIMITS_RIGHTS)
         if request.role == WITNESS:
             await self._levels.reach(COMES_AND_GOES)
         self._admission.tick()
-        line = await asyncio.to_thread(
+        invitation = await asyncio.to_thread(
             self._admission.invite,
             request.role,
             request.expires_s,
@@ -142,25 +148,25 @@ class ClusterApi:
         )
         whom = {"operator": "an operator", WITNESS: "a witness"}.get(request.role, f"a {request.role} node")
         self._events.record("info", f"an invitation for {whom} was created")
-        await exchange.respond(Invited(line, request.role, request.expires_s))
+        await exchange.respond(Invited(invitation, request.role, request.expires_s))
 
     @answers(RemoveMember)
     async def _remove_member(self, exchange: Exchange, request: RemoveMember) -> None:
         await self._consensus.catch_up()
         node = self._removal.named(request.node)
         await self._removal.check(node, request.force)
-        text = self._events.named(f"node {node.short} was removed from the cluster")  # afterwards, it has no name
+        text = self._events.named(f"node {node.short} was removed from the cluster")  # the name is gone afterwards
         await self._admission.remove(node)
         self._events.record("warning", text)
 
     @answers(AskLogPlace)
-    async def _ask_log_place(self, exchange: Exchange, _: AskLogPlace) -> None:
-        """Tell a witness which part of the log every full voter has."""
+    async def _ask_log_position(self, exchange: Exchange, _: AskLogPlace) -> None:
+        """Send a witness the log position that every full voter has reached."""
         assert exchange.link.peer is not None
         full = {member.node.digest for member in self._members.layout.members if member.holds_secrets}
         await exchange.respond(self._consensus.answer_log_place(exchange.link.peer, full))
 
 
 def addresses_now(facts: NodeFacts) -> tuple[str, ...]:
-    """What this node announces, with the address outside of a router that lets others in."""
+    """Return the addresses that this node currently announces, including any that a router forwards to it."""
     return facts.advertise or own_addresses(facts.listen, split_host_port(facts.listen)[1], facts.config.advertise)

@@ -1,7 +1,7 @@
-"""What operators may do on this node, and when each was last seen.
+"""Authorize the requests of operators (remote clients), and track when each operator was last seen.
 
-An operator can read, store or manage. The node that gets a request decides, by its own member list, so a removal or a
-limit holds on each node as soon as it has read that entry of the log.
+An operator has one of the permissions read, store or manage. The node that receives a request checks it against its own
+member list, so a removal or restriction takes effect on each node as soon as that node has applied the log entry.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from dfs_core.store.node_state import NodeState
 from dfs_core.transport.exchange import Exchange
 
 DOCUMENT = "operators"
-SAVE_S = 60.0  # between two writes of when an operator was seen
+SAVE_INTERVAL_S = 60.0  # the minimum time between two saves of an operator's last-seen time
 
-_MAY = {"read": "read", "store": "read and store files"}
+_PERMISSION_TEXT = {"read": "read", "store": "read and store files"}
 
 
 class Operators:
-    """The operators of the cluster, as this node knows them."""
+    """Check the permissions of operators against this node's member list, and record when each was last seen."""
 
     def __init__(
         self,
@@ -41,43 +41,48 @@ class Operators:
         clock: Clock,
         changes_rules: Callable[[msgspec.Struct], Awaitable[bool]] | None = None,
     ) -> None:
-        """Does blocking I/O. On a full node, `changes_rules(request)` says whether it changes a bucket's
-        configuration.
+        """Load the saved last-seen times. Does blocking I/O.
+
+        On a full node, `changes_rules(request)` returns whether the request changes an S3 bucket's configuration.
         """
         self._changes_rules = changes_rules or _never
         self._members, self._facts, self._state, self._clock = members, facts, state, clock
-        kept = state.get(DOCUMENT)
-        saved = msgspec.msgpack.decode(kept, type=dict[str, float]) if kept is not None else {}
+        document = state.get(DOCUMENT)
+        saved = msgspec.msgpack.decode(document, type=dict[str, float]) if document is not None else {}
         self._facts.operators.update({NodeId.parse(node): wall_s for node, wall_s in saved.items()})
         self._saved = dict(self._facts.operators)
 
     async def check(self, exchange: Exchange) -> None:
-        """NotAllowed: the operator who sent this request has not the right for it."""
+        """Authorize an operator's request, and record that the operator was seen.
+
+        Raises NotAllowed if the operator was removed or lacks the permission that the request needs.
+        """
         node = exchange.link.peer
         member = self._members.member(node) if node is not None else None
         if node is None or member is None or not member.listed:
             raise NotAllowed("this operator is not a member of the cluster any more")
-        needed, why = needed_right(exchange.request), "this"
+        needed, action = needed_permission(exchange.request), "this"
         if needed == member.can == "store" and await self._changes_rules(exchange.request):
-            needed, why = "manage", "changing what is set for a bucket of S3"
+            needed, action = "manage", "changing an S3 bucket's configuration"
         if RIGHTS.index(member.can) < RIGHTS.index(needed):
             raise NotAllowed(
-                f"this operator can only {_MAY[member.can]}, and {why} needs the right to {needed}: run it on the"
-                f" machine of a node, or create an operator there with 'dfs-core invite --role operator --can {needed}'"
+                f"this operator can only {_PERMISSION_TEXT[member.can]}, but {action} needs permission to {needed}:"
+                " run it on a node's machine, or create an operator there with"
+                f" 'dfs-core invite --role operator --can {needed}'"
             )
-        await self._note(node)
+        await self._record_seen(node)
 
-    async def _note(self, node: NodeId) -> None:
+    async def _record_seen(self, node: NodeId) -> None:
         now = self._facts.operators[node] = self._clock.wall()
-        if abs(now - self._saved.get(node, 0.0)) >= SAVE_S:
+        if abs(now - self._saved.get(node, 0.0)) >= SAVE_INTERVAL_S:
             self._saved[node] = now
             listed = {str(each): seen for each, seen in self._saved.items() if self._members.member(each)}
-            with contextlib.suppress(StoreError):  # a full disk
+            with contextlib.suppress(StoreError):  # the disk may be full
                 await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(listed))
 
     def listing(self) -> list[OperatorStatus]:
-        """All operators, as `peers` shows them."""
-        seen = self._seen()
+        """Return the status of every operator, for `dfs-core peers`."""
+        seen = self._last_seen()
         now = self._clock.wall()
         return [
             OperatorStatus(
@@ -91,8 +96,8 @@ class Operators:
             if member.role == "operator" and member.listed
         ]
 
-    def _seen(self) -> Mapping[NodeId, float]:
-        """The last time on any node that reports."""
+    def _last_seen(self) -> Mapping[NodeId, float]:
+        """Return when each operator was last seen, by this node or by any peer that has reported it."""
         found = dict(self._facts.operators)
         for report in self._facts.reports.values():
             for each in report.operators:
@@ -101,12 +106,12 @@ class Operators:
 
 
 async def _never(_: msgspec.Struct) -> bool:
-    """A vault stores no files of operators."""
+    """Return False. This is `changes_rules` on a vault, which serves no requests about files."""
     return False
 
 
-def needed_right(request: msgspec.Struct) -> str:
-    """The right that an operator needs for this request."""
+def needed_permission(request: msgspec.Struct) -> str:
+    """Return the permission that an operator needs for `request`."""
     if (isinstance(request, RemoveKeys) and request.purge) or (isinstance(request, Watch) and request.gateway):
         return "manage"
     return right_for(type(request))

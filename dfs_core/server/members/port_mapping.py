@@ -1,7 +1,7 @@
-"""Asks the home's router to let other nodes in: it forwards the port that this node listens on (UPnP).
+"""Make a node reachable behind a home router, by having the router forward its listen port (UPnP).
 
-Nothing is sent unless the setting `map_port` is "on". Other nodes are told the router's outer address beside the node's
-own ones.
+Nothing is sent unless the setting `map_port` is "on". The node announces the router's external address in addition to
+its own.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from dfs_core.server.members.addresses import source_address
 if TYPE_CHECKING:
     from async_upnp_client.client import UpnpService
 
-LEASE_S = 3600  # the router forgets a port after this time …
-RENEW_S = LEASE_S / 3  # … and is asked again before
-LOOK_S = 60.0  # between questions for the outer address, which many providers change at night
+LEASE_S = 3600  # the router drops a port mapping after this time
+RENEW_S = LEASE_S / 3  # so the mapping is renewed well before that
+POLL_INTERVAL_S = 60.0  # between polls of the external address, which many ISPs change at night
 RETRY_S = 300.0  # after a power cut, a router may start later than the node
-PORTS_TRIED = 8  # several nodes in one home want the same port
-ANSWER_S = 2  # that a router has to answer the search
-SEARCHED = "urn:schemas-upnp-org:device:InternetGatewayDevice:1"  # newer routers answer to this as well
+PORTS_TRIED = 8  # several nodes behind one router may request the same port
+RESPONSE_TIMEOUT_S = 2  # how long a router has to respond to the search
+SEARCH_TARGET = "urn:schemas-upnp-org:device:InternetGatewayDevice:1"  # newer routers respond to this as well
 CONNECTIONS = ("WANIPConnection", "WANPPPConnection")
-# Errors of a router (WANIPConnection:2). MiniUPnPd answers 729 if it uses a port itself (`upnpsoap.c`), and others 501
-# for any conflict, so that libtorrent then takes another port, too (`upnp.cpp`).
+# Router error codes (WANIPConnection:2). MiniUPnPd returns 729 if it uses the port itself (`upnpsoap.c`). Other routers
+# return 501 for any conflict, so libtorrent also tries another port in that case (`upnp.cpp`).
 NO_SUCH_PORT, TAKEN, ONLY_PERMANENT, FAILED = 714, (718, 729), 725, 501
 
 _log = logging.getLogger(__name__)
 
 
 class RouterRefused(OSError):
-    """The router refused an order."""
+    """The router rejected a UPnP action. `code` is the UPnP error code."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -47,18 +47,18 @@ class RouterRefused(OSError):
 
 
 class PortMapping:
-    """Keeps the port of a node forwarded. `addresses`: where others reach it through the router."""
+    """Keep a router forwarding a port to this node. `addresses` holds the resulting external address, if any."""
 
     def __init__(self, port: int, find: Callable[[], Awaitable[UpnpRouter]], clock: Clock) -> None:
-        """`find` returns the router of this network, or raises OSError."""
+        """`find` returns this network's router, or raises OSError if there is none."""
         self.addresses: tuple[str, ...] = ()
         self._port, self._find, self._clock = port, find, clock
-        self._outer = port
+        self._external_port = port
         self._router: UpnpRouter | None = None
-        self._trouble = ""
+        self._last_error = ""
 
     async def run(self) -> None:
-        """Ask and ask again until cancelled; then the router is told to forget the port."""
+        """Create and renew the port mapping until cancelled, then delete it from the router."""
         try:
             while True:
                 if await self.ask():
@@ -68,34 +68,34 @@ class PortMapping:
         finally:
             if self._router is not None:
                 with suppress(Exception):
-                    async with asyncio.timeout(ANSWER_S):  # the node ends meanwhile
-                        await self._router.forget(self._outer, self._port)
+                    async with asyncio.timeout(RESPONSE_TIMEOUT_S):  # the node is shutting down
+                        await self._router.forget(self._external_port, self._port)
 
     async def _until_due(self) -> None:
-        """Return when the router must be asked again: it forgets the port, or has another address outside."""
+        """Wait until the mapping must be renewed, or the router's external address has changed."""
         renew_at, (known,) = self._clock.now() + RENEW_S, self.addresses
         while self._clock.now() < renew_at:
-            await self._clock.sleep(LOOK_S)
-            with suppress(Exception):  # it may be starting, and then has no address yet
+            await self._clock.sleep(POLL_INTERVAL_S)
+            with suppress(Exception):  # a router that is restarting has no address yet
                 assert self._router is not None
                 if not known.startswith(f"{await self._router.outer_address()}:"):
                     return
 
     async def ask(self) -> bool:
-        """Have the port forwarded. False: it is not; the log says why."""
+        """Create or renew the port mapping. On failure, log the reason and return False."""
         try:
             await self._map()
-        except (OSError, ValueError, LookupError, AttributeError, TypeError) as error:  # a router may answer anything
+        except (OSError, ValueError, LookupError, AttributeError, TypeError) as error:  # a router may return anything
             self.addresses = ()
-            if str(error) != self._trouble:
-                _log.warning("the router forwards no port to this node: %s", error)
-            self._trouble = str(error)
+            if str(error) != self._last_error:
+                _log.warning("cannot have the router forward a port to this node: %s", error)
+            self._last_error = str(error)
             return False
-        self._trouble = ""
+        self._last_error = ""
         return True
 
     async def _map(self) -> None:
-        if self._router is not None:  # a search may find nothing although it is there
+        if self._router is not None:  # try the known router first, because a search can miss it
             with suppress(Exception):
                 await self._map_through(self._router)
                 return
@@ -104,14 +104,17 @@ class PortMapping:
     async def _map_through(self, router: UpnpRouter) -> None:
         address = await router.outer_address()
         if not ipaddress.ip_address(address).is_global:
-            raise OSError(f"its own address, {address}, is not reachable either: the provider shares one among homes")
-        self._outer, self._router = await self._forwarded(router), router
-        self.addresses = (f"{address}:{self._outer}",)
+            raise OSError(f"the router's address {address} is not public either: the ISP shares one among customers")
+        self._external_port, self._router = await self._map_port(router), router
+        self.addresses = (f"{address}:{self._external_port}",)
 
-    async def _forwarded(self, router: UpnpRouter) -> int:
-        """The outer port, which is that of the last time if possible."""
-        refused = OSError(f"ports {self._port} to {self._port + PORTS_TRIED - 1} belong to other machines")
-        for outer in dict.fromkeys((self._outer, *range(self._port, self._port + PORTS_TRIED))):
+    async def _map_port(self, router: UpnpRouter) -> int:
+        """Map an external port and return it, preferring the one that was used last time.
+
+        Raises OSError if all candidate ports are taken or the router refuses.
+        """
+        refused = OSError(f"ports {self._port} to {self._port + PORTS_TRIED - 1} are forwarded to other machines")
+        for outer in dict.fromkeys((self._external_port, *range(self._port, self._port + PORTS_TRIED))):
             try:
                 if await router.forward(outer, self._port):
                     return outer
@@ -123,8 +126,11 @@ class PortMapping:
 
 
 def check_mapping(host: str) -> None:
-    """ConfigError: no router can let others in to a node that listens on `host`, or the package for it is missing."""
-    with suppress(ValueError):  # a name
+    """Check that port mapping can work for a node that listens on `host`.
+
+    Raises ConfigError if `host` is an IPv6 or loopback address, or if the UPnP package is not installed.
+    """
+    with suppress(ValueError):  # `host` is a host name
         address = ipaddress.ip_address(host)
         if address.version == 6 or address.is_loopback:
             raise ConfigError(f"map_port needs a node that listens on IPv4, such as 0.0.0.0, and not on {host}")
@@ -133,16 +139,16 @@ def check_mapping(host: str) -> None:
 
 
 async def find_router() -> UpnpRouter:
-    """The first router on this network that can forward ports. OSError: there is none."""
+    """Return the first router on this network that can forward ports. Raises OSError if there is none."""
     from async_upnp_client.search import async_search
 
     found: list[tuple[str, str]] = []
 
-    async def answered(headers: Mapping[str, str]) -> None:
-        found.append((headers["location"], headers["_host"]))  # the library adds the address that it came from
+    async def on_response(headers: Mapping[str, str]) -> None:
+        found.append((headers["location"], headers["_host"]))  # the library sets `_host` to the sender's address
 
-    await async_search(answered, timeout=ANSWER_S, search_target=SEARCHED)
-    failed = OSError("no router answers; UPnP may be switched off in its settings")
+    await async_search(on_response, timeout=RESPONSE_TIMEOUT_S, search_target=SEARCH_TARGET)
+    failed = OSError("no router responds; UPnP may be switched off in its settings")
     for location, sender in dict.fromkeys(found):
         try:
             check_router(location, sender)
@@ -153,29 +159,33 @@ async def find_router() -> UpnpRouter:
 
 
 def check_router(location: str, sender: str) -> None:
-    """OSError: the description of a router is not on the machine that answered the search, or on none of this home.
+    """Check that a router's description URL points to `sender`, the private address that responded to the search.
 
-    Any machine can answer, and would have this node send requests to others, or to programs on its own machine.
+    Raises OSError otherwise. Any machine can respond, and could make this node send requests to other hosts or to
+    services on this machine.
     """
     host = urlsplit(location).hostname or ""
     with suppress(ValueError):
         address = ipaddress.ip_address(host)
-        near = address.is_loopback or address.is_link_local or address.is_unspecified
-        if address == ipaddress.ip_address(sender) and address.is_private and not near:
+        is_local = address.is_loopback or address.is_link_local or address.is_unspecified
+        if address == ipaddress.ip_address(sender) and address.is_private and not is_local:
             return
-    raise OSError(f"{host} is no address of a home network, or not the one that answered ({sender})")
+    raise OSError(f"{host} is not a home network address, or not the one that responded ({sender})")
 
 
 class UpnpRouter:
-    """A router that speaks UPnP's Internet Gateway Device protocol."""
+    """A client for a router's UPnP Internet Gateway Device service."""
 
     def __init__(self, service: UpnpService, own_address: str) -> None:
-        """`own_address`: this machine's, in the router's network."""
+        """`own_address` is this machine's address on the router's network."""
         self._service, self._own = service, own_address
 
     @classmethod
     async def at(cls, location: str) -> UpnpRouter:
-        """The router that describes itself there, an address that was checked. OSError."""
+        """Load the router described at the URL `location`, which must have passed `check_router`.
+
+        Raises OSError if the description cannot be read or the router cannot forward ports.
+        """
         from async_upnp_client.client_factory import UpnpFactory
         from async_upnp_client.exceptions import UpnpError
 
@@ -185,7 +195,7 @@ class UpnpRouter:
         try:
             device = await UpnpFactory(RouterRequester(host), non_strict=True).async_create_device(location)
         except UpnpError as error:
-            raise OSError(f"the router's answer: {error}") from error
+            raise OSError(f"cannot read the router's description: {error}") from error
         for service in device.all_services:
             if any(f":{name}:" in service.service_type for name in CONNECTIONS) and service.has_action(
                 "AddPortMapping"
@@ -194,14 +204,17 @@ class UpnpRouter:
         raise OSError("the router cannot forward ports")
 
     async def outer_address(self) -> str:
-        """The address that the router has outside. OSError."""
+        """Return the router's external IP address. Raises OSError if the request fails."""
         return str((await self._call("GetExternalIPAddress"))["NewExternalIPAddress"])
 
     async def forward(self, outer: int, port: int) -> bool:
-        """Forward the TCP port `outer` to `port` of this machine. False: it belongs to another one. OSError."""
-        if await self._owner(outer) not in (None, (self._own, port)):  # some routers would take it away from the other
+        """Forward the external TCP port `outer` to `port` on this machine.
+
+        Returns False if `outer` is already forwarded elsewhere. Raises OSError if the request fails.
+        """
+        if await self._owner(outer) not in (None, (self._own, port)):  # some routers would replace the existing mapping
             return False
-        wanted = {
+        arguments = {
             "NewInternalPort": port,
             "NewInternalClient": self._own,
             "NewEnabled": True,
@@ -209,7 +222,7 @@ class UpnpRouter:
         }
         for lease_s in (LEASE_S, 0):
             try:
-                await self._call("AddPortMapping", outer, **wanted, NewLeaseDuration=lease_s)
+                await self._call("AddPortMapping", outer, **arguments, NewLeaseDuration=lease_s)
                 return True
             except RouterRefused as error:
                 if error.code in TAKEN:
@@ -219,12 +232,12 @@ class UpnpRouter:
         return False
 
     async def forget(self, outer: int, port: int) -> None:
-        """Stop forwarding it to `port` of this machine. OSError."""
+        """Delete the mapping of `outer` if it leads to `port` on this machine. Raises OSError if the request fails."""
         if await self._owner(outer) == (self._own, port):
             await self._call("DeletePortMapping", outer)
 
     async def _owner(self, outer: int) -> tuple[str, int] | None:
-        """The machine and its port to which a port is forwarded, if it is."""
+        """Return the host and port that the external port `outer` is forwarded to, or None if it is not mapped."""
         try:
             found = await self._call("GetSpecificPortMappingEntry", outer)
         except RouterRefused as error:
@@ -234,7 +247,7 @@ class UpnpRouter:
         return str(found["NewInternalClient"]), int(found["NewInternalPort"])
 
     async def _call(self, action: str, outer: int = 0, **values: Any) -> Mapping[str, Any]:
-        """Call an action, about a port if one is given."""
+        """Call a UPnP action. If `outer` is given, add the arguments that identify that external TCP port."""
         from async_upnp_client.exceptions import UpnpActionError, UpnpError
 
         if outer:
@@ -244,4 +257,4 @@ class UpnpRouter:
         except UpnpActionError as error:
             raise RouterRefused(error.error_code or 0, f"the router refuses {action}: {error}") from error
         except UpnpError as error:
-            raise OSError(f"the router does not answer: {error}") from error
+            raise OSError(f"the router does not respond: {error}") from error

@@ -1,7 +1,8 @@
-"""Remembers which nodes were out and came back, so that a machine that sleeps each night costs little.
+"""Keep surplus copies for a grace period after a node returns, so that a nightly absence causes little traffic.
 
-While a node is out, its copies are made elsewhere. If these were deleted as soon as it is back, a laptop would have its
-share copied every night. So they stay for some days after a return, on nodes with enough space.
+While a node is marked out, its copies are recreated on other nodes. If those were deleted as soon as it returned, a
+laptop's share of the data would be copied again every night. They therefore stay for some days after a return, on nodes
+with enough free space.
 """
 
 from __future__ import annotations
@@ -20,20 +21,28 @@ from dfs_core.store.node_state import NodeState
 
 DOCUMENT = "returns"
 RETURNS_MAX = 10  # remembered for each node
-OFTEN, OFTEN_S = 3, 14 * 86_400.0  # so many returns within this time are a habit
-ROOM_PART = 0.2  # of a node's space must be free, or it keeps no copies that it need not have
+OFTEN, OFTEN_S = 3, 14 * 86_400.0  # this many returns within this time mean that a node is often offline
+FREE_FRACTION_MIN = 0.2  # a node keeps surplus copies only while this fraction of its capacity is free
 _log = logging.getLogger(__name__)
 
 
 class Returns:
-    """The times of the last returns, by this node's wall clock: if it is set, copies stay longer or shorter."""
+    """Record when nodes returned after being marked out, and decide which nodes keep their surplus copies.
+
+    Times come from this node's wall clock, so adjusting it only lengthens or shortens the grace period.
+    """
 
     def __init__(self, context: NodeContext, state: NodeState, *, kept_s: float) -> None:
-        """`kept_s`: how long copies stay after a return. Blocks."""
+        """Load the saved return times. Does blocking I/O.
+
+        `kept_s` is how long surplus copies stay after a return.
+        """
         self._state, self._clock, self._kept_s = state, context.clock, kept_s
-        self._members, self._spared_until = context.members, 0.0
-        kept = state.get(DOCUMENT)
-        self._times: dict[str, list[float]] = msgspec.msgpack.decode(kept, type=dict[str, list[float]]) if kept else {}
+        self._members, self._ended_at = context.members, 0.0
+        document = state.get(DOCUMENT)
+        self._times: dict[str, list[float]] = (
+            msgspec.msgpack.decode(document, type=dict[str, list[float]]) if document else {}
+        )
         self._out = {member.node.digest for member in context.members.layout.members if member.state == "out"}
         context.members.listen(self._changed)
 
@@ -45,33 +54,37 @@ class Returns:
         for node in back:
             times = self._times.setdefault(node.hex(), [])
             self._times[node.hex()] = [*times, self._clock.wall()][-RETURNS_MAX:]
-        kept = msgspec.msgpack.encode(self._times)
-        asyncio.get_running_loop().run_in_executor(None, self._state.put, DOCUMENT, kept).add_done_callback(_failed)
+        document = msgspec.msgpack.encode(self._times)
+        asyncio.get_running_loop().run_in_executor(None, self._state.put, DOCUMENT, document).add_done_callback(
+            _log_failure
+        )
 
     def is_habit(self, node: NodeId) -> bool:
-        """Whether this node often goes and comes back."""
+        """Return whether `node` has recently been marked out and come back several times."""
         now = self._clock.wall()
         return sum(0 <= now - at < OFTEN_S for at in self._times.get(str(node), ())) >= OFTEN
 
     def spare_no_more(self) -> None:
-        """Somebody needs the room of surplus copies, until a node returns again."""
-        self._spared_until = self._clock.wall()
+        """End the grace period because the space is needed. The next return of a node starts a new one."""
+        self._ended_at = self._clock.wall()
 
     def spares(self, reports: Callable[[], Mapping[NodeId, NodeReport]]) -> frozenset[NodeId]:
-        """The nodes that keep surplus copies for now. Not those that are to be emptied."""
+        """Return the nodes that keep their surplus copies for now. Nodes that are being emptied never do."""
         now = self._clock.wall()
         newest = (times[-1] for times in self._times.values())
-        if not any(0 <= now - at < self._kept_s and at > self._spared_until for at in newest):
+        if not any(0 <= now - at < self._kept_s and at > self._ended_at for at in newest):
             return frozenset()
         placed = {member.node for member in self._members.layout.storing()}
         return frozenset(
-            node for node, each in reports().items() if node in placed and each.free >= ROOM_PART * each.capacity
+            node
+            for node, each in reports().items()
+            if node in placed and each.free >= FREE_FRACTION_MIN * each.capacity
         )
 
 
-def _failed(done: asyncio.Future[None]) -> None:
+def _log_failure(done: asyncio.Future[None]) -> None:
     error = None if done.cancelled() else done.exception()
     if isinstance(error, DfsError):
-        _log.warning("the return of a node is not saved: %s", error)
+        _log.warning("cannot save the time at which a node returned: %s", error)
     elif error is not None:
         raise error

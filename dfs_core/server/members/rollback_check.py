@@ -1,8 +1,11 @@
-"""Refuses members whose start number or log went back: restored disks, and copies of a running node.
+"""Refuse members whose incarnation or log went backwards: disks restored from a backup, and clones of a running node.
 
-Such a node has forgotten votes and entries. It gets no link, so it neither votes nor counts as a holder of copies; a
-second later, all nodes refuse it that hear of it. The goodbye says why, and both sides show the reason in `status` and
-`peers`. New starts are saved within a second, the progress of the others' logs every ten seconds and at the end.
+Such a node has lost votes and log entries. It gets no link, so it neither votes nor counts as a holder of copies.
+Within a second, every node that learns of the newer incarnation refuses it too. The goodbye message carries the reason,
+and both sides show it in `status` and `peers`. New incarnations are saved within a second; the peers' log progress is
+saved every ten seconds and at shutdown.
+
+Nodes of other releases search the reason for REFUSED, GIVEN_UP and TWICE, so those texts must not change.
 """
 
 from __future__ import annotations
@@ -36,15 +39,16 @@ INCARNATIONS_NAME = "incarnations"
 
 LOOK_S = 1.0
 
+# Must not change: nodes of all releases detect a split log by finding this exact text in a peer's refusal.
 TWICE = "was begun twice, by two forced recoveries. Decide which one goes on, and join the other's machines anew"
 
-EXPELLED_LOOKS = 5  # in a row, before a refusal by most full nodes counts as final
+EXPELLED_LOOKS = 5  # consecutive checks before a refusal by most full nodes counts as final
 
-SAVE_PERIOD_S = 10.0  # between two writes of progress; a new start is written at the next look
+SAVE_PERIOD_S = 10.0  # between saves of log progress; a new incarnation is saved at the next check
 
 
 class OwnLog(Protocol):
-    """What HELLO needs of this node's log."""
+    """The properties of this node's log that go into its HELLO message."""
 
     term: int
 
@@ -53,7 +57,7 @@ class OwnLog(Protocol):
     def is_whole(self) -> bool: ...
 
 
-class _Kept(msgspec.Struct, frozen=True, array_like=True):
+class _SavedIncarnation(msgspec.Struct, frozen=True, array_like=True):
     node: bytes
     boot: int
     nonce: bytes
@@ -61,48 +65,57 @@ class _Kept(msgspec.Struct, frozen=True, array_like=True):
     log_end: int
 
 
-_decoder = msgspec.msgpack.Decoder(list[_Kept])
+_decoder = msgspec.msgpack.Decoder(list[_SavedIncarnation])
 
 
 class RollbackCheck:
-    """`judge` is called for every HELLO. `run` compares notes with the peers and saves what changed."""
+    """Track the incarnations of peers, refuse rolled-back or cloned ones, and notice when this node is refused.
+
+    `check_hello` is called for each HELLO. `run` compares the known incarnations with the peers' reports and saves
+    changes.
+    """
 
     def __init__(self, state: NodeState, facts: NodeFacts, nonce: bytes, members: MemberList) -> None:
-        """Read what was saved; blocks. `nonce`: that of this node's own start."""
+        """Load the saved incarnations. Does blocking I/O. `nonce` identifies this node's current incarnation."""
         self._state, self._facts, self._nonce, self._members = state, facts, nonce, members
-        kept = _decoder.decode(state.get(INCARNATIONS_NAME) or b"\x90")
-        signed = _signed_starts(state)
-        self._met = Incarnations(
+        saved = _decoder.decode(state.get(INCARNATIONS_NAME) or b"\x90")
+        signed = _signed_incarnations(state)
+        self._incarnations = Incarnations(
             {
                 NodeId(each.node): Incarnation(each.boot, each.nonce, each.term, each.log_end)
-                for each in kept
-                if each.boot <= signed.get(NodeId(each.node), each.boot)  # else the number is damaged
+                for each in saved
+                if each.boot <= signed.get(NodeId(each.node), each.boot)  # a higher number must be corrupt
             }
         )
-        self._saved: list[tuple[NodeId, Incarnation]] = self._met.items()
+        self._saved: list[tuple[NodeId, Incarnation]] = self._incarnations.items()
         self._saved_at = -SAVE_PERIOD_S
-        self._left_behind = self._split = ""  # why this node's log was given up, or exists twice
+        self._left_behind = self._split = ""  # why this node's log was abandoned, or why two logs exist
         members.listen(self._members_changed)
-        self._twin = ""  # why another process seems to run with this node's identity
+        self._clone = ""  # why another process seems to run with this node's identity
         self._refusals: list[str] = []
-        self._expelled, self._expelled_why, self._expelled_looks = asyncio.Event(), "", 0
+        self._expelled, self._expelled_why, self._expelled_checks = asyncio.Event(), "", 0
 
     def own_log(self, log: OwnLog | None) -> dict[str, Any]:
-        """The fields of HELLO about this node's log.
+        """Return the HELLO fields that describe this node's log.
 
-        A node that knows of its loss is no restored disk. Released versions compare KNOWN_LOSS as a number.
+        A node that knows it has lost entries reports KNOWN_LOSS, so that peers do not take it for a restored disk.
+        Older releases compare that value as an ordinary log index.
         """
         number, id_ = self._generation
-        facts: dict[str, Any] = {"generation": number, "generation_id": id_}
+        fields: dict[str, Any] = {"generation": number, "generation_id": id_}
         if log is None:
-            return facts
-        return {**facts, "term": log.term, "log_end": log.last_index if log.is_whole() else KNOWN_LOSS}
+            return fields
+        return {**fields, "term": log.term, "log_end": log.last_index if log.is_whole() else KNOWN_LOSS}
 
     def _members_changed(self, known: MembersKnown) -> None:
         self._generation = known.generation, known.generation_id
 
-    def _why_not_its_generation(self, node: NodeId, hello: Hello) -> str:
-        """Full nodes of different generations have different logs. A vault follows the later generation."""
+    def _generation_refusal(self, node: NodeId, hello: Hello) -> str:
+        """Return why `node` is refused because of its log generation, or "" if it is not.
+
+        Full nodes of different generations have different logs and must not connect. A vault follows the later
+        generation.
+        """
         member = self._members.member(node)
         theirs, (number, id_) = hello.generation, self._generation
         if self._split and theirs == number and member is not None and member.role == "full":
@@ -122,50 +135,51 @@ class RollbackCheck:
         return f"this node is of generation {number} of the log, which was given up"
 
     def judge(self, node: NodeId, hello: Hello) -> str:
-        """Why this start of `node` must not get a link; empty if it may."""
-        if reason := self._why_not_its_generation(node, hello):
+        """Return why the incarnation of `node` that sent `hello` must be refused, or "" if it may connect."""
+        if reason := self._generation_refusal(node, hello):
             return reason
         if not hello.boot_nonce:
             return ""
         met = Incarnation(hello.boot, hello.boot_nonce, hello.term, hello.log_end)
         layout = self._members.layout
         voting = [each.node for each in layout.members if each.holds_secrets and not each.comes_and_goes]
-        decides = node in voting and len(voting) == 2 and not layout.witnesses
-        return self._met.meet(node, met, by_vault=self._facts.role != "full", decides=decides)
+        needed_for_majority = node in voting and len(voting) == 2 and not layout.witnesses
+        return self._incarnations.meet(node, met, by_vault=self._facts.role != "full", decides=needed_for_majority)
 
     def alarms(self) -> list[str]:
-        """Problems with this node's own identity, in words."""
-        return [*self._refusals, *filter(None, (self._twin, self._left_behind, self._split))]
+        """Return warnings about this node's identity: refusals by peers, a clone, or an abandoned or split log."""
+        return [*self._refusals, *filter(None, (self._clone, self._left_behind, self._split))]
 
     def met_voters(self, voters: Sequence[bytes]) -> list[Met]:
-        """For the report to peers: which start of each voter this node has met."""
-        return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._met.to_tell(voters)]
+        """Return the incarnation of each voter that this node has seen, for its report to peers."""
+        return [Met(node.digest, seen.boot, seen.nonce) for node, seen in self._incarnations.to_tell(voters)]
 
     async def run(self, mesh: Mesh, clock: Clock) -> None:
-        """Look every second, until cancelled. StoreError: the cluster has two logs of one generation, so this node
-        must stop.
+        """Check the peers' reports and save changes every second until cancelled.
+
+        Raises StoreError, to stop this node, if the cluster has two different logs of the same generation.
         """
         while True:
             self.read_reports(mesh)
             if self._split:
-                self._stop_both(mesh)
+                self._handle_split(mesh)
             if self._is_due(clock.now()):
                 try:
                     await self._save(clock.now())
-                except StoreError as error:  # a full disk does not stop the node; it is saved later
-                    _log.warning("the starts of other nodes are not saved: %s", error)
+                except StoreError as error:  # a full disk must not stop the node; the save is retried
+                    _log.warning("cannot save the incarnations of other nodes: %s", error)
             await clock.sleep(LOOK_S)
 
     async def close(self) -> None:
-        """Save what has changed since the last time."""
-        if self._met.items() != self._saved:
+        """Save any changes that have not been saved yet."""
+        if self._incarnations.items() != self._saved:
             with suppress(StoreError):
                 await self._save(self._saved_at)
 
     def read_reports(self, mesh: Mesh) -> None:
-        """Compare with the reports of the peers, and read whether they refuse this node."""
+        """Update the known incarnations from the peers' reports, and check whether peers refuse this node."""
         for node, report in sorted(self._facts.reports.items()):
-            self._met.progressed(node, report.boot, report.log_term, report.applied if report.log_term else 0)
+            self._incarnations.progressed(node, report.boot, report.log_term, report.applied if report.log_term else 0)
             member = self._members.member(node)
             if member is not None and member.holds_secrets:
                 self._receive(node, report.met, mesh)
@@ -176,81 +190,83 @@ class RollbackCheck:
             if TWICE in reason and self._facts.role == "full":
                 self._split = reason
         given_up, why = self._later_generation(mesh), self._permanent_refusal(mesh)
-        self._expelled_looks = self._expelled_looks + 1 if why else 0
-        if (given_up or self._expelled_looks == EXPELLED_LOOKS) and not self._expelled.is_set():
+        self._expelled_checks = self._expelled_checks + 1 if why else 0
+        if (given_up or self._expelled_checks == EXPELLED_LOOKS) and not self._expelled.is_set():
             self._expelled_why = given_up or why
             self._expelled.set()
 
     async def expelled(self) -> str:
-        """Return once the cluster refuses this node for good, with the reason.
+        """Wait until the cluster permanently refuses this node, and return the reason.
 
-        More than half of the other full nodes must refuse it for some seconds: a single one may be mistaken,
-        and other refusals end by themselves. After a forced recovery without this node, one full node is
-        enough, because files stored here from then on would be lost.
+        More than half of the other full nodes must refuse it for several seconds, because a single node may be mistaken
+        and other refusals end by themselves. After a forced recovery without this node, one full node is enough,
+        because files stored here from then on would be lost.
         """
         await self._expelled.wait()
         return self._expelled_why
 
     def _later_generation(self, mesh: Mesh) -> str:
-        """The reason given by a full node of a later generation of the log; empty if there is none."""
+        """Return why this node was left behind by a later generation of the log, or "" if it was not."""
         if self._left_behind:
             return self._left_behind
         others = [each.node for each in self._members.layout.members if each.holds_secrets]
-        said = (_refusal(mesh, node) for node in others if node != self._facts.node)
-        return next((reason for reason in said if GIVEN_UP in reason), "") if self._facts.role == "full" else ""
+        reasons = (_refusal(mesh, node) for node in others if node != self._facts.node)
+        return next((reason for reason in reasons if GIVEN_UP in reason), "") if self._facts.role == "full" else ""
 
     def _permanent_refusal(self, mesh: Mesh) -> str:
         full = [each.node for each in self._members.layout.members if each.holds_secrets]
         others = [node for node in full if node != self._facts.node]
-        said = list(filter(is_for_good, (f"{REFUSED}{reason}" for node in others if (reason := _refusal(mesh, node)))))
-        return said[0].removeprefix(REFUSED) if 2 * len(said) > len(others) else ""
+        reasons = list(
+            filter(is_for_good, (f"{REFUSED}{reason}" for node in others if (reason := _refusal(mesh, node))))
+        )
+        return reasons[0].removeprefix(REFUSED) if 2 * len(reasons) > len(others) else ""
 
-    def _stop_both(self, mesh: Mesh) -> None:
-        """Two logs of one generation: a full node stops; a vault, which has met both sides, tells both."""
+    def _handle_split(self, mesh: Mesh) -> None:
+        """Handle two logs of the same generation: a full node stops, and a vault refuses both sides with the reason."""
         if self._facts.role == "full":
             raise StoreError(self._split)
         for member in self._members.layout.members:
             if member.role == "full":
                 mesh.shut_out(member.node, b"", f"{REFUSED}{self._split}")
 
-    def _receive(self, teller: NodeId, met: Sequence[Met], mesh: Mesh) -> None:
+    def _receive(self, reporter: NodeId, met: Sequence[Met], mesh: Mesh) -> None:
         for each in met:
             node = NodeId(each.node)
             if node == self._facts.node:
-                self._receive_about_itself(teller, each)
-            elif self._met.learn(node, each.boot, each.nonce):
-                seen = self._met.get(node)
-                reason = f"{REFUSED}{teller.short} has met start {each.boot} of it, which is another process"
+                self._receive_about_itself(reporter, each)
+            elif self._incarnations.learn(node, each.boot, each.nonce):
+                seen = self._incarnations.get(node)
+                reason = f"{REFUSED}{reporter.short} has seen incarnation {each.boot} of it, run by another process"
                 mesh.shut_out(node, seen.nonce if seen else b"", reason)
 
-    def _receive_about_itself(self, teller: NodeId, met: Met) -> None:
+    def _receive_about_itself(self, reporter: NodeId, met: Met) -> None:
         boot = self._facts.boot
-        if met.boot < boot or (met.boot, met.nonce) == (boot, self._nonce) or self._twin:
+        if met.boot < boot or (met.boot, met.nonce) == (boot, self._nonce) or self._clone:
             return
-        self._twin = (
-            f"{teller.short} has met start {met.boot} of this node, and this process is start {boot}:"
-            " another process runs on a copy of this folder. Stop one of the two, and never start its folder again"
+        self._clone = (
+            f"{reporter.short} has seen incarnation {met.boot} of this node, but this process is incarnation {boot}:"
+            " another process runs on a copy of this data directory. Stop one of the two, and never start it again"
         )
-        _log.error("%s", self._twin)
+        _log.error("%s", self._clone)
 
     def _is_due(self, now: float) -> bool:
-        items = self._met.items()
+        items = self._incarnations.items()
         if items == self._saved:
             return False
-        starts = [(node, seen.boot, seen.nonce) for node, seen in items]
-        return now - self._saved_at >= SAVE_PERIOD_S or starts != [
+        incarnations = [(node, seen.boot, seen.nonce) for node, seen in items]
+        return now - self._saved_at >= SAVE_PERIOD_S or incarnations != [
             (node, seen.boot, seen.nonce) for node, seen in self._saved
         ]
 
     async def _save(self, now: float) -> None:
-        items = self._met.items()
-        kept = [_Kept(node.digest, seen.boot, seen.nonce, seen.term, seen.log_end) for node, seen in items]
-        await asyncio.to_thread(self._state.put, INCARNATIONS_NAME, msgspec.msgpack.encode(kept))
+        items = self._incarnations.items()
+        saved = [_SavedIncarnation(node.digest, seen.boot, seen.nonce, seen.term, seen.log_end) for node, seen in items]
+        await asyncio.to_thread(self._state.put, INCARNATIONS_NAME, msgspec.msgpack.encode(saved))
         self._saved, self._saved_at = items, now
 
 
-def _signed_starts(state: NodeState) -> dict[NodeId, int]:
-    """The newest start of each peer that its own signature proves."""
+def _signed_incarnations(state: NodeState) -> dict[NodeId, int]:
+    """Return each peer's latest incarnation number, as proven by its signed address record."""
     records = []
     for data in state.address_records():
         with suppress(InvalidInput):
@@ -259,12 +275,12 @@ def _signed_starts(state: NodeState) -> dict[NodeId, int]:
 
 
 def _refusal(mesh: Mesh, node: NodeId) -> str:
-    """The reason for which `node` refuses this one; empty if it does not."""
+    """Return the reason that `node` gives for refusing this node, or "" if it does not refuse it."""
     return mesh.why_down(node).partition(f"goodbye: {REFUSED}")[2]
 
 
 def _refusals(members: MemberList, mesh: Mesh) -> list[str]:
-    """The reasons for which peers refuse this node."""
+    """Return one warning for each distinct reason that peers give for refusing this node."""
     found: dict[str, list[str]] = {}
     for member in members.layout.members:
         if reason := _refusal(mesh, member.node):

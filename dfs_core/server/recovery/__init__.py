@@ -1,1 +1,1 @@
-"""Cluster secrets, catalog snapshots on vaults, and restoring a cluster that lost its full nodes or its majority."""
+"""Disaster recovery: cluster secrets, catalog snapshots on vaults, and recovery from lost nodes or a lost majority."""

@@ -1,14 +1,14 @@
-"""`recovery force-quorum`: one full node continues alone after the majority of the voters was lost for good.
+"""`recovery force-quorum`: let one full node continue alone after a majority of the voters was permanently lost.
 
-All entries in this node's log count as decided, committed or not, because they may contain acknowledged files. They are
-applied to the catalog. Then a new log begins, far above every index that a lost node can have used, with this node as
-its only voter, and in a new generation. Nodes of the old generation get no links. All other full nodes are removed, and
-what they decided without this node is lost; they join again with empty folders.
+Every entry in this node's log is treated as committed and applied to the catalog, because it may contain acknowledged
+files. A new log then starts in a new generation, far above any index that a lost node can have used, with this node as
+its only voter. Nodes of the old generation are refused. All other full nodes are removed, and whatever they committed
+without this node is lost; they must join again with empty data directories.
 
-catalog applies all of the log → `log.next` is written → the catalog moves behind it → `log.next` becomes the log
+    apply the whole log → write `log.next` → advance the catalog to its start → rename `log.next` to be the log
 
-The third step decides: after an interruption before it, nothing has changed; after it, the same command finishes the
-work. The old log stays in the folder under another name.
+The third step is the commit point. If the command is interrupted before it, nothing has changed; if after it, running
+the command again finishes the work. The old log stays in the data directory under another name.
 """
 
 from __future__ import annotations
@@ -47,21 +47,21 @@ _READ_BYTES = 4 * MIB
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What the command would do, for confirmation."""
+    """The changes that forcing the quorum would make, shown to the user for confirmation."""
 
     node: NodeId
-    generation: int  # of the log that begins
+    generation: int  # of the new log
     index: int  # last log index that is kept
     lost: tuple[NodeId, ...]  # the other voters that are full nodes, which are removed
     followers: tuple[NodeId, ...]  # the other full nodes, which are removed and have to join again
-    missing: tuple[NodeId, ...]  # other voters that the command did not name
-    named: Callable[[str], str] = str  # puts names of nodes into a text
-    witnesses: tuple[NodeId, ...] = ()  # vaults that voted: they stay, since their chunks are worth as much as before
+    missing: tuple[NodeId, ...]  # other voters that the user did not name as destroyed
+    named: Callable[[str], str] = str  # replaces node ids in a text with names
+    witnesses: tuple[NodeId, ...] = ()  # voting vaults; they stay members, as their chunks are still valid
 
 
 @dataclass(frozen=True, slots=True)
 class ForceResult:
-    """What was done. `plan` is None if an earlier, interrupted call was finished."""
+    """The result of `force_quorum`. `plan` is None if the call only finished an earlier, interrupted one."""
 
     plan: Plan | None
 
@@ -74,41 +74,43 @@ def force_majority(
     last_voter: bool = False,
     token: Callable[[int], bytes] = random_bytes.token_bytes,
 ) -> ForceResult:
-    """Make the stopped node in `data_dir` the only voter of a new generation. Durable on return.
+    """Make the stopped node in `data_dir` the only voter of a new log generation. The change is durable on return.
 
-    `destroyed`: every other voter, by its name, its id or the beginning of it. `agree` gets the plan and returns
-    whether to continue. `last_voter`: no other voter is left, so this one may continue even if its log lost entries.
+    `destroyed` must identify every other voter, by name, id or id prefix. `agree` receives the plan and returns whether
+    to continue. `last_voter` means that no other voter is left, so this one may continue even if its log has lost
+    entries.
 
-    InvalidInput: not agreed, a voter is missing in `destroyed`, another node is named, there is no other voter, or the
-    log lost entries.
-    StoreError: the folder is in use.
+    Raises InvalidInput if the user declines, `destroyed` omits a voter or names another node, there is no other voter,
+    or the log has lost entries. Raises StoreError if the data directory is in use.
     """
-    with DataFolder.open(data_dir) as folder:
-        if folder.marker.role != "full":
+    with DataFolder.open(data_dir) as directory:
+        if directory.marker.role != "full":
             raise InvalidInput(
-                f"{data_dir} belongs to a {folder.marker.role} node, which has no log; run this on a full node that "
+                f"{data_dir} belongs to a {directory.marker.role} node, which has no log; run this on a full node that "
                 "voted"
             )
-        adopt_databases(folder.path)
-        if _end_earlier(folder.path):
+        adopt_databases(directory.path)
+        if _finish_interrupted(directory.path):
             return ForceResult(None)
-        plan, term, known = _read_log(folder.path, folder.marker.node, destroyed, last_voter)
-        waits_for_followers = last_voter and plan.followers  # a node that votes alone and has lost entries does
+        plan, term, known = _read_log(directory.path, directory.marker.node, destroyed, last_voter)
+        waits_for_followers = last_voter and plan.followers  # even a sole voter waits for them after losing entries
         if plan.missing or not (plan.lost or plan.witnesses or waits_for_followers):
-            raise InvalidInput(_why_not(plan))
+            raise InvalidInput(_refusal(plan))
         if not agree(plan):
             raise InvalidInput("not confirmed: nothing was changed")
-        _begin(folder.path, plan, term, known, token)
+        _begin_generation(directory.path, plan, term, known, token)
     return ForceResult(plan)
 
 
-def _read_log(folder: Path, node: NodeId, destroyed: Sequence[str], last_voter: bool) -> tuple[Plan, int, MembersKnown]:
-    """Apply the whole log. Returns the plan, the newest term, and the member list."""
-    with closing(Applier(folder / CATALOG_NAME)) as applier, closing(LogStore(folder / LOG_NAME)) as log:
-        if not last_voter and (_is_older(folder, node, log) or not log.is_whole()):
+def _read_log(
+    data_dir: Path, node: NodeId, destroyed: Sequence[str], last_voter: bool
+) -> tuple[Plan, int, MembersKnown]:
+    """Apply the whole log to the catalog, and return the plan, the latest term and the member list."""
+    with closing(Applier(data_dir / CATALOG_NAME)) as applier, closing(LogStore(data_dir / LOG_NAME)) as log:
+        if not last_voter and (_is_rolled_back(data_dir, node, log) or not log.is_whole()):
             raise InvalidInput(
-                "the log of this node was damaged or put back from a copy and lacks entries, so acknowledged files may"
-                " be missing: run this on another voter that is left. If there is none, add --last-voter"
+                "this node's log lacks entries because it was damaged or restored from a backup, so acknowledged files"
+                " may be missing: run this on another surviving voter. If there is none, add --last-voter"
             )
         loaded = log.load(applied=applier.applied_index)
         while applier.applied_index < loaded.last_index:
@@ -116,7 +118,7 @@ def _read_log(folder: Path, node: NodeId, destroyed: Sequence[str], last_voter: 
         applier.make_durable()
         index, term = loaded.last_index, max(loaded.hard_state.term, applier.applied_term)
         voters = loaded.configurations[-1][1].voters
-    with closing(CatalogReader(folder / CATALOG_NAME)) as reader:
+    with closing(CatalogReader(data_dir / CATALOG_NAME)) as reader:
         layout, generation = reader.layout(), reader.generation()
     if node.digest not in voters:
         raise InvalidInput("this node is not a voter and may lack the newest entries: run this on a surviving voter")
@@ -124,7 +126,7 @@ def _read_log(folder: Path, node: NodeId, destroyed: Sequence[str], last_voter: 
     others = tuple(NodeId(voter) for voter in voters if voter != node.digest)
     witnesses = tuple(voter for voter in others if layout.has_role(voter, "vault"))
     known = known_members(layout.revision, layout.copies, layout.members, vault_copies=layout.vault_copies)
-    names = saved_names(folder, known)
+    names = saved_names(data_dir, known)
     everyone = {*others, *(member.node for member in layout.members if member.listed)}
     named = [_voter(name, others, {str(member): names.label(member) for member in everyone}) for name in destroyed]
     plan = Plan(
@@ -140,47 +142,52 @@ def _read_log(folder: Path, node: NodeId, destroyed: Sequence[str], last_voter: 
     return plan, term, known
 
 
-def _is_older(folder: Path, node: NodeId, log: LogStore) -> bool:
-    with closing(NodeState(folder / STATE_NAME)) as state:
-        return bool(StartCounter(node, state, folder).why_older(log))
+def _is_rolled_back(data_dir: Path, node: NodeId, log: LogStore) -> bool:
+    with closing(NodeState(data_dir / STATE_NAME)) as state:
+        return bool(StartCounter(node, state, data_dir).why_older(log))
 
 
 def _voter(name: str, voters: Sequence[NodeId], labels: Mapping[str, str]) -> NodeId:
-    """The voter that `name` means; `labels` has those of all members, since a name of another one is no id."""
-    called = meant(name, labels.items())
-    found = [voter for voter in voters if str(voter) in called]
-    if len(found) != 1 or len(called) != 1:
+    """Return the voter that `name` refers to. Raises InvalidInput unless it matches exactly one member, a voter.
+
+    `labels` covers all members, so that another member's name is not mistaken for a voter's id prefix.
+    """
+    matches = meant(name, labels.items())
+    found = [voter for voter in voters if str(voter) in matches]
+    if len(found) != 1 or len(matches) != 1:
         known = ", ".join(labels[str(voter)] for voter in voters) or "there are none"
-        raise InvalidInput(f"{name!r} is not another voter; the other voters are: {known}")
+        raise InvalidInput(f"{name!r} does not name another voter; the other voters are: {known}")
     return found[0]
 
 
-def _why_not(plan: Plan) -> str:
+def _refusal(plan: Plan) -> str:
     if not (plan.lost or plan.witnesses):
-        hint = "; if it waits for others that are lost for good, add --last-voter" if plan.followers else ""
+        hint = "; if it is waiting for nodes that are permanently lost, add --last-voter" if plan.followers else ""
         return f"this node is the only voter: there is nothing to force{hint}"
     missing = plan.named(" ".join(f"--destroyed {node.short}" for node in plan.missing))
     witness = plan.named(", ".join(node.short for node in plan.witnesses if node in plan.missing))
     hint = f"{witness} is a witness: if it can run, start it and this node, and nothing is lost. Otherwise: "
     return (hint if witness else "") + (
-        "a voter that still runs may continue to decide, and then there are two clusters. Make sure that none of them"
-        f" ever runs again, and name all of them: {missing}"
+        "a voter that is still running may go on committing, which would split the cluster in two. Make sure that none"
+        f" of them ever runs again, and name all of them: {missing}"
     )
 
 
-def _begin(folder: Path, plan: Plan, term: int, known: MembersKnown, token: Callable[[int], bytes]) -> None:
-    stand_at, me = first_free_index(plan.index), plan.node.digest
+def _begin_generation(
+    data_dir: Path, plan: Plan, term: int, known: MembersKnown, token: Callable[[int], bytes]
+) -> None:
+    base_index, me = first_free_index(plan.index), plan.node.digest
     removed = [node.digest for node in (*plan.lost, *plan.followers)]
     generation = BeginGeneration(token(16), plan.generation, token(16))
     commands: list[AnyCommand] = [generation, *(SetMember(token(16), node, state="removed") for node in removed)]
     entries = [
-        LogEntry(stand_at + 1, term + 1, CONFIGURATION, Configuration.of([me]).encode()),
-        LogEntry(stand_at + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
+        LogEntry(base_index + 1, term + 1, CONFIGURATION, Configuration.of([me]).encode()),
+        LogEntry(base_index + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
     ]
-    begin_log(folder / NEXT_NAME, index=stand_at, term=term, founder=me, entries=entries)
-    list_ = msgspec.structs.replace(
+    begin_log(data_dir / NEXT_NAME, index=base_index, term=term, founder=me, entries=entries)
+    members = msgspec.structs.replace(
         known,
-        revision=stand_at + 2,
+        revision=base_index + 2,
         members=[
             msgspec.structs.replace(each, state="removed") if each.node in removed else each for each in known.members
         ],
@@ -188,37 +195,37 @@ def _begin(folder: Path, plan: Plan, term: int, known: MembersKnown, token: Call
         generation=generation.number,
         generation_id=generation.generation_id,
     )
-    move_catalog(folder / CATALOG_NAME, stand_at, me, generation)
-    save_members(folder, list_)
-    _swap(folder)
+    move_catalog(data_dir / CATALOG_NAME, base_index, me, generation)
+    save_members(data_dir, members)
+    _swap(data_dir)
 
 
-def _end_earlier(folder: Path) -> bool:
-    """Finish an interrupted call if it had decided, else forget it. True: it had decided."""
-    path = folder / NEXT_NAME
+def _finish_interrupted(data_dir: Path) -> bool:
+    """Finish an interrupted call that had passed its commit point and return True; otherwise discard its files."""
+    path = data_dir / NEXT_NAME
     if not path.exists():
         return False
-    with closing(Applier(folder / CATALOG_NAME)) as applier, closing(LogStore(path)) as log:
-        decided = applier.applied_index == log.first_index - 1
-    if decided:
-        _swap(folder)
+    with closing(Applier(data_dir / CATALOG_NAME)) as applier, closing(LogStore(path)) as log:
+        committed = applier.applied_index == log.first_index - 1
+    if committed:
+        _swap(data_dir)
     else:
         path.unlink()
         path.with_suffix(".end").unlink(missing_ok=True)
-    return decided
+    return committed
 
 
-def _swap(folder: Path) -> None:
-    """Make `log.next` the log, and keep the old one beside it."""
+def _swap(data_dir: Path) -> None:
+    """Make `log.next` the log, and keep the old log under another name."""
     try:
-        old = folder / LOG_NAME
+        old = data_dir / LOG_NAME
         number = 1
-        while (kept := folder / f"log.given-up-{number}.sqlite").exists():
+        while (backup := data_dir / f"log.given-up-{number}.sqlite").exists():
             number += 1
         if old.exists():
-            old.rename(kept)
-        (folder / NEXT_NAME).rename(old)
-        (folder / NEXT_NAME).with_suffix(".end").rename(old.with_suffix(".end"))
+            old.rename(backup)
+        (data_dir / NEXT_NAME).rename(old)
+        (data_dir / NEXT_NAME).with_suffix(".end").rename(old.with_suffix(".end"))
     except OSError as error:
         raise StoreError(f"cannot replace the log: {error.strerror}; run the command again") from error
-    sync_folder(folder)
+    sync_folder(data_dir)

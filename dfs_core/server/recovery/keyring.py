@@ -1,10 +1,11 @@
-"""The cluster's secrets on one full node.
+"""Store the cluster's secrets in a full node's data directory.
 
-    secrets/cluster             all epochs at the time when the node was made
-    secrets/epoch-NNNNNN-HASH   the secret of one later epoch, written before the epoch can begin
+    secrets/cluster             all epochs that existed when the node was created
+    secrets/epoch-NNNNNN-HASH   the secret of one later epoch, written before that epoch can begin
 
-Files are only added, never changed or removed. A cancelled rotation leaves a file whose hash is not in the log; it is
-not used. The log decides which epoch is current. While a node lacks the current secret, it can read but not store.
+Files are only added, never changed or removed. A cancelled rotation leaves a file whose hash is not in the log, and
+which is not used. The log determines the current epoch. A node that lacks the current secret can read files but not
+store them.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from dfs_core.util.format import shell_word
 _EPOCH_PREFIX = "epoch-"
 
 
-class SecretFolder(Protocol):
-    """The folder with the files."""
+class SecretFiles(Protocol):
+    """The part of a data directory's interface that reads and writes secret files."""
 
     @property
     def path(self) -> Path: ...
@@ -34,9 +35,9 @@ class SecretFolder(Protocol):
     def write_secret(self, kind: SecretKind, name: str, content: bytes) -> None: ...
 
 
-def read_secrets(folder: SecretFolder, name: str) -> ClusterSecrets:
-    """Read one file. StoreError: it cannot be used; the message says how to restore it."""
-    why = "it is missing"
+def read_secrets(folder: SecretFiles, name: str) -> ClusterSecrets:
+    """Read the secrets file `name`. Raises StoreError, with advice on restoring it, if it is missing or damaged."""
+    why = "the file is missing"
     if name in folder.secret_names("secrets"):
         try:
             return ClusterSecrets.decode(folder.read_secret("secrets", name))
@@ -47,37 +48,43 @@ def read_secrets(folder: SecretFolder, name: str) -> ClusterSecrets:
 
 
 class Keyring:
-    """The secrets of one full node. The constructor and `hold` block."""
+    """The secrets that a full node has, matched against the epochs in the log.
 
-    def __init__(self, folder: SecretFolder) -> None:
-        """Read all files. StoreError, InvalidInput: one is missing, damaged, or readable by others."""
-        self._folder = folder
+    The constructor and `save` do blocking I/O.
+    """
+
+    def __init__(self, folder: SecretFiles) -> None:
+        """Read all secret files.
+
+        Raises StoreError or InvalidInput if one is missing, damaged, or readable by other users.
+        """
+        self._data_dir = folder
         self._base = read_secrets(folder, SECRETS_NAME)
         self._held: dict[tuple[int, bytes], bytes] = {}
-        self._keep(self._base)
+        self._remember(self._base)
         for name in folder.secret_names("secrets"):
             if name.startswith(_EPOCH_PREFIX):
-                self._keep(read_secrets(folder, name))
+                self._remember(read_secrets(folder, name))
         self._secrets, self._lacking = self._base, 0
         self._epochs: tuple[SecretEpochFacts, ...] = ()
 
-    def _keep(self, secrets: ClusterSecrets) -> None:
+    def _remember(self, secrets: ClusterSecrets) -> None:
         for number, secret in secrets.epochs.items():
             self._held[number, secrets.hash(number)] = secret
 
     @property
     def secrets(self) -> ClusterSecrets:
-        """All secrets that are held and in the log, for reading. The newest of them is current."""
+        """The secrets for decrypting: those that this node has and the log lists. The newest is marked as current."""
         return self._secrets
 
     @property
     def lacking(self) -> SecretEpochFacts | None:
-        """The current epoch if its secret is missing here, else None."""
+        """The current epoch if this node lacks its secret, otherwise None."""
         return self._epochs[-1] if self._lacking else None
 
     @property
     def current(self) -> int:
-        """The number of the current epoch, whether its secret is held or not."""
+        """The number of the current epoch, whether or not this node has its secret."""
         return self._lacking or self._secrets.current
 
     @property
@@ -87,11 +94,11 @@ class Keyring:
 
     @property
     def authority(self) -> tuple[int, bytes]:
-        """The current epoch and the certificate of its recovery authority; (0, b"") before the log has one."""
+        """The current epoch and its recovery authority's certificate, or (0, b"") if the log has no epoch yet."""
         return (self._epochs[-1].number, self._epochs[-1].authority) if self._epochs else (0, b"")
 
     def for_sealing(self) -> ClusterSecrets:
-        """As `secrets`, for storing. Refused: the secret of the current epoch is missing here."""
+        """Return the secrets for encrypting new data. Raises Refused if this node lacks the current epoch's secret."""
         if self._lacking:
             raise Refused(
                 "epoch",
@@ -101,7 +108,11 @@ class Keyring:
         return self._secrets
 
     def follow(self, epochs: Sequence[SecretEpochFacts]) -> bool:
-        """Follow the epochs in the log, the current one last. True: something changed."""
+        """Update the keyring to match the log's `epochs`, the current one last. Return False if there was nothing to
+        do.
+
+        Raises StoreError if none of this node's secrets belongs to these epochs.
+        """
         if tuple(epochs) == self._epochs and not self._lacking:
             return False
         known = dict(self._base.epochs)
@@ -113,7 +124,7 @@ class Keyring:
                 known[epoch.number] = secret
         if not known:
             raise StoreError(
-                "no secret in this folder belongs to this cluster: restore the secrets from the recovery sheet"
+                "no secret in this data directory belongs to this cluster: restore the secrets from the recovery sheet"
             )
         newest = epochs[-1].number if epochs else 0
         self._epochs = tuple(epochs)
@@ -122,11 +133,11 @@ class Keyring:
         return True
 
     def held(self, number: int, secret_hash: bytes) -> bytes | None:
-        """The secret with this epoch and hash, or None."""
+        """Return the secret with this epoch number and hash, or None if this node does not have it."""
         return self._held.get((number, secret_hash))
 
     def ahead(self) -> list[ClusterSecrets]:
-        """Secrets that are held, and may be in a part of the log that this node has not read yet."""
+        """Return the secrets that this node has but has not seen in the log; unapplied entries may list them."""
         known = set(self._secrets.epochs.values())
         return [
             ClusterSecrets({number: secret}, number)
@@ -135,13 +146,12 @@ class Keyring:
         ]
 
     def hold(self, number: int, secret: bytes) -> None:
-        """Save a secret for epoch `number`, which may not have begun yet. Durable on return; a repetition changes
-        nothing.
+        """Durably save the secret for epoch `number`, which may not have begun yet. Saving it again has no effect.
 
-        InvalidInput: not a secret. StoreFull, StoreError: it was not saved.
+        Raises InvalidInput if `secret` is malformed, and StoreFull or StoreError if it cannot be written.
         """
         one = ClusterSecrets({number: secret}, number)
         name = f"{_EPOCH_PREFIX}{number:06d}-{one.hash(number)[:8].hex()}"
         if (number, one.hash(number)) not in self._held:
-            self._folder.write_secret("secrets", name, one.encode())
-            self._keep(one)
+            self._data_dir.write_secret("secrets", name, one.encode())
+            self._remember(one)

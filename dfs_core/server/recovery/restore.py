@@ -1,17 +1,18 @@
-"""`recovery restore`: a full node on a new machine, from the recovery sheet and the remaining nodes. `recovery drill`
-tests this.
+"""`recovery restore`: create a full node on a new machine from the recovery sheet and the surviving nodes.
 
-    a full node answers        nothing is lost: the result is an invitation for this machine
-    only vaults answer         the newest complete catalog snapshot is installed, and a new log begins behind it
-                               with this node as its only voter
-    a folder without secrets   gets its secrets back, and its node continues
+`recovery drill` tests the same procedure without changing anything. What a restore does depends on what it finds:
 
-The new node has a new identity. Its first entries admit it and remove the full nodes that did not answer, so that none
-of them can return and decide for the cluster; this is confirmed beforehand. Vaults get the new member list once the
-node runs (`Introducer` in `recovery.py`).
+    a full node responds               nothing is lost: the result is an invitation for this machine
+    only vaults respond                the newest complete catalog snapshot is installed, and a new log starts after it
+                                       with this node as its only voter
+    a data directory without secrets   the secrets are written back, and its node continues
 
-Existing files are never overwritten. The folder's marker is written last, so an interrupted command can be repeated. If
-the user does not agree, everything is removed again.
+The new node has a new identity. Its first log entries admit it and remove the full nodes that did not respond, so that
+none of them can return and commit entries; the user confirms this first. Vaults receive the new member list once the
+node runs (`Introducer` in `service.py`).
+
+Existing files are never overwritten. The data directory's marker is written last, so an interrupted command can be run
+again. If the user declines, everything that was created is removed.
 """
 
 from __future__ import annotations
@@ -78,17 +79,17 @@ from dfs_core.store.data_dir import MARKER_NAME, DataFolder, Marker
 _log = logging.getLogger(__name__)
 
 
-_BATCHES = 16  # requests whose addresses are read from the catalog at once
+_BATCHES = 16  # each catalog query reads the addresses for this many requests
 
 
-_ITEMS = 1000
+_ITEMS_PAGE = 1000
 
 
 Lacking = Callable[[Sequence[bytes]], Awaitable[set[bytes]]]
 
 
 class Candidate(Protocol):
-    """A catalog snapshot that may be restored."""
+    """A reference to a catalog snapshot that could be restored."""
 
     @property
     def root(self) -> Address: ...
@@ -100,17 +101,17 @@ class Candidate(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RescuedCatalog:
-    """A catalog that was restored from chunks."""
+    """A catalog that was restored from the chunks of a snapshot."""
 
     pointer: Candidate
     facts: SnapshotFacts
-    taken_ms: int  # by the clock of the node that made it; 0: made by an earlier release
-    passed_over: tuple[str, ...]  # newer snapshots, and why they cannot be used
+    taken_ms: int  # by the clock of the node that took it; 0 if an earlier release took it
+    passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
 
 
 @dataclass(frozen=True, slots=True)
 class LostVersion:
-    """A version with a chunk that no node has. `current`: it is the key's current version."""
+    """A version with a chunk that no node has. `current` is true if it is the key's current version."""
 
     key: str
     number: int
@@ -118,36 +119,40 @@ class LostVersion:
 
 
 async def rescue_catalog(
-    sheet: RecoverySheet, pointers: Sequence[Candidate], source: ChunkSource, spare: Path, catalog: Path
+    sheet: RecoverySheet, pointers: Sequence[Candidate], source: ChunkSource, temporary: Path, catalog: Path
 ) -> RescuedCatalog:
-    """Install the newest usable snapshot as `catalog`, which must not exist. `spare` is a temporary file.
+    """Install the newest usable snapshot at the path `catalog`, which must not exist.
 
-    `pointers`: the newest first. NotFound: no snapshot can be used.
+    `pointers` must be ordered newest first, and `temporary` is the path to download to. Raises NotFound if no snapshot
+    is usable.
     """
     passed_over: list[str] = []
     for pointer in pointers:
         try:
             sealed = await source.fetch(pointer.root)
             root = open_snapshot_root(sealed, secrets=sheet.secrets, cluster=sheet.cluster, number=pointer.number)
-            await asyncio.to_thread(spare.unlink, missing_ok=True)
-            with await asyncio.to_thread(spare.open, "wb") as file:
+            await asyncio.to_thread(temporary.unlink, missing_ok=True)
+            with await asyncio.to_thread(temporary.open, "wb") as file:
                 await fetch_snapshot(root, source.fetch, file, cluster=sheet.cluster)
-            facts = await asyncio.to_thread(install_snapshot, spare, catalog)
+            facts = await asyncio.to_thread(install_snapshot, temporary, catalog)
         except (DfsError, OSError) as error:
             passed_over.append(f"snapshot {pointer.number}: {error}")
             continue
         finally:
-            await asyncio.to_thread(spare.unlink, missing_ok=True)
+            await asyncio.to_thread(temporary.unlink, missing_ok=True)
         return RescuedCatalog(pointer, facts, root.taken_ms, tuple(passed_over))
     if passed_over:
         raise NotFound(
-            f"no catalog snapshot can be used: {'; '.join(passed_over)}. Start all remaining vaults and name them"
+            f"no catalog snapshot can be used: {'; '.join(passed_over)}. Start all vaults and list them with --from"
         )
-    raise NotFound("the remaining nodes know no catalog snapshot; start all remaining vaults and name them")
+    raise NotFound("the remaining nodes know of no catalog snapshot; start all vaults and list them with --from")
 
 
 async def lost_versions(catalog: CatalogReader, lacking: Lacking) -> tuple[LostVersion, ...]:
-    """The versions that cannot be restored. `lacking` returns which of up to ASK_CHUNKS_MAX chunks no node has."""
+    """Return the versions that cannot be restored because a chunk is missing.
+
+    `lacking` takes up to ASK_CHUNKS_MAX addresses and returns those that no node has.
+    """
     lost: dict[bytes, int] = {}
     first, last = bytes(32), b"\xff" * 32
     while rows := await asyncio.to_thread(catalog.referenced, first, last, _BATCHES * ASK_CHUNKS_MAX):
@@ -164,7 +169,7 @@ def _versions_with(catalog: CatalogReader, lost: dict[bytes, int]) -> tuple[Lost
     items: list[HealthItem] = []
     key, version = "", 0
     while True:
-        found = short_versions(catalog, lost, wanted=1, key=key, version=version, limit=_ITEMS)
+        found = short_versions(catalog, lost, wanted=1, key=key, version=version, limit=_ITEMS_PAGE)
         items += found.items
         key, version = found.key, found.version
         if not key:
@@ -177,13 +182,13 @@ def _versions_with(catalog: CatalogReader, lost: dict[bytes, int]) -> tuple[Lost
 
 
 async def check_file(reader: FileReader, version: Version) -> None:
-    """Read a version completely and compare its hash. DfsError: it cannot be read, or the hash differs."""
+    """Read a whole version and verify its content hash. Raises DfsError if it is unreadable or the hash differs."""
     opened = await reader.open(version)
     whole = blake3()
     async for part in reader.stream(opened, 0, None):
         whole.update(part)
     if whole.digest() != opened.head.content_hash:
-        raise IntegrityError(f"{version.key!r} does not have the hash it was stored with")
+        raise IntegrityError(f"{version.key!r} does not match the hash it was stored with")
 
 
 SNAPSHOT_NAME = "snapshot.sqlite"  # in tmp/, during the download
@@ -191,25 +196,25 @@ SNAPSHOT_NAME = "snapshot.sqlite"  # in tmp/, during the download
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """What was found, for confirmation."""
+    """A summary of the catalog snapshot that a restore would use, shown to the user for confirmation."""
 
     number: int
     taken_at: int  # log index
     epoch: int
     keys: int
-    newest_ms: int  # when the newest file in it was stored, by the clock of the storing node; 0: no files
-    lost: tuple[str, ...]  # full nodes that did not answer and are removed
-    vaults: tuple[str, ...]  # nodes that answered
-    passed_over: tuple[str, ...]  # newer snapshots, and why they cannot be used
-    taken_ms: int = 0  # by the clock of the node that made it; 0: made by an earlier release
+    newest_ms: int  # when its newest file was stored, by the storing node's clock; 0 if it has no files
+    lost: tuple[str, ...]  # full nodes that did not respond and will be removed
+    vaults: tuple[str, ...]  # nodes that responded
+    passed_over: tuple[str, ...]  # the newer snapshots that were skipped, each with the reason
+    taken_ms: int = 0  # by the clock of the node that took it; 0 if an earlier release took it
     lost_files: tuple[LostVersion, ...] = ()  # versions with a chunk that none of these nodes has
-    removed_later: int = 0  # files that the newest state lacks, which has nothing else that this one has not
-    silent: tuple[str, ...] = ()  # vaults that did not answer, and may have what is missing
+    removed_later: int = 0  # if the newest snapshot differs from this one only by removed files, their number
+    silent: tuple[str, ...] = ()  # vaults that did not respond, and may have the missing chunks
 
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """The result of `restore`."""
+    """The result of a `restore` that created a new full node."""
 
     node_id: str
     cluster_id: str
@@ -219,7 +224,10 @@ class Restored:
 
 @dataclass(frozen=True, slots=True)
 class ClusterLives:
-    """A full node that belongs to the cluster answered, so nothing has to be restored. `line` invites this machine."""
+    """The result of `restore` if one of the cluster's full nodes responded, so that nothing needs restoring.
+
+    `line` is an invitation with which this machine can join.
+    """
 
     node: str
     line: str
@@ -239,37 +247,42 @@ def restore(
     ignores_full_nodes: bool = False,
     progress: Callable[[int, int], None] = lambda done, states: None,
 ) -> Restored | ClusterLives:
-    """Make a full node in `data_dir` that continues the cluster from its newest snapshot. Durable on return.
+    """Create a full node in `data_dir` that continues the cluster from a catalog snapshot, durable on return.
 
-    If many files were only removed since an earlier one, that one is taken. `at_ms`: the newest that existed then.
+    The newest snapshot is used, unless it differs from an earlier one only by many removed files; then the earlier one
+    is used. With `at_ms`, the newest snapshot that existed at that time is used.
 
-    `addresses`: HOST:PORT of remaining nodes. `progress(done, states)` is called while earlier states are looked for.
-    `agree` gets what was found and returns whether to continue. With the result ClusterLives, nothing was made, unless
-    `ignores_full_nodes`. `dfs-core node` starts the node afterwards.
+    `addresses` lists HOST:PORT of surviving nodes. `progress(done, states)` is called during the search for earlier
+    snapshots. `agree` receives a summary and returns whether to continue. If a full node responds, nothing is created
+    and the result is ClusterAlive, unless `ignores_full_nodes` is set. Start the node afterwards with `dfs-core node`.
 
-    PeerUnreachable: no node answered. InvalidInput: not agreed. NotFound: there is no usable snapshot. StoreError:
-    the folder is in use.
+    Raises PeerUnreachable if no node responds, InvalidInput if the user declines, NotFound if no snapshot is usable,
+    and StoreError if the data directory is in use.
     """
     if not addresses:
         raise InvalidInput("name the remaining nodes, vaults included, with --from HOST:PORT for each")
     check_zone(zone)
     own = {"listen": listen} if listen else {}
     config, capacity = NodeConfig.load(data_dir, own), capacity_to_offer(data_dir, capacity)
-    with DataFolder.create(data_dir) as folder:
+    with DataFolder.create(data_dir) as directory:
         try:
             check_listening(config.listen)
-            answer = asyncio.run(_find(sheet, addresses, _Wanted(at_ms, ignores_full_nodes, progress), folder.path))
+            answer = asyncio.run(
+                _install_snapshot(
+                    sheet, addresses, _RestoreRequest(at_ms, ignores_full_nodes, progress), directory.path
+                )
+            )
             if not isinstance(answer, ClusterLives) and not agree(answer.snapshot):
                 raise InvalidInput("not confirmed: nothing was restored")
         except BaseException:
-            folder.take_back()
+            directory.take_back()
             raise
         if isinstance(answer, ClusterLives):
-            folder.take_back()
+            directory.take_back()
             return answer
         found = answer.snapshot
-        identity = identity_in(folder, token)
-        folder.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
+        identity = identity_in(directory, token)
+        directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
         _, port = check_listen(config.listen)
         me = MemberRecord(
             node=identity.node_id.digest,
@@ -280,136 +293,149 @@ def restore(
             state="joined",
             addresses=list(own_addresses(config.listen, port, config.advertise)) if port else [],
         )
-        _write_new_log(folder.path, sheet, me, answer, token)
+        _write_new_log(directory.path, sheet, me, answer, token)
         bootstrap = tuple(dict.fromkeys((*config.bootstrap, *addresses)))
-        folder.replace_document(CONFIG_NAME, render_config({**own, "bootstrap": bootstrap}).encode())
-        folder.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
+        directory.replace_document(CONFIG_NAME, render_config({**own, "bootstrap": bootstrap}).encode())
+        directory.commit(Marker(sheet.cluster, identity.node_id, "full", me.capacity))
     return Restored(str(identity.node_id), str(sheet.cluster), str(data_dir), found)
 
 
 def restore_secrets(sheet: RecoverySheet, data_dir: Path) -> bool:
-    """Write the secrets into the folder of a full node that has lost them. False: they are there.
+    """Write the sheet's secrets into the data directory of a full node that lost them. Return False if it had not.
 
-    Damaged files are moved to quarantine/. InvalidInput: the folder belongs to another cluster, or not to a full node.
-    StoreError: it is in use.
+    Damaged files are moved to quarantine/. Raises InvalidInput if the directory belongs to another cluster or not to a
+    full node, and StoreError if it is in use.
     """
-    with DataFolder.open(data_dir) as folder:
-        if folder.marker.cluster != sheet.cluster or folder.marker.role != "full":
+    with DataFolder.open(data_dir) as directory:
+        if directory.marker.cluster != sheet.cluster or directory.marker.role != "full":
             raise InvalidInput(
-                f"{data_dir} belongs to a {folder.marker.role} node of cluster {folder.marker.cluster}, but this sheet"
-                f" is of cluster {sheet.cluster}: choose a new or empty folder"
+                f"{data_dir} belongs to a {directory.marker.role} node of cluster {directory.marker.cluster}, but this"
+                f" sheet is for cluster {sheet.cluster}: choose a new or empty directory"
             )
-        damaged = [name for name in folder.secret_names("secrets") if _is_damaged(folder, name)]
+        damaged = [name for name in directory.secret_names("secrets") if _is_damaged(directory, name)]
         for name in damaged:
-            folder.set_aside("secrets", name)
-        lost = not folder.has_secret("secrets", SECRETS_NAME)
+            directory.set_aside("secrets", name)
+        lost = not directory.has_secret("secrets", SECRETS_NAME)
         if lost:
-            folder.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
+            directory.write_secret("secrets", SECRETS_NAME, sheet.secrets.encode())
         elif damaged:
-            keyring = Keyring(folder)
+            keyring = Keyring(directory)
             for number, secret in sheet.secrets.epochs.items():
                 keyring.hold(number, secret)
         return lost or bool(damaged)
 
 
-def _is_damaged(folder: DataFolder, name: str) -> bool:
+def _is_damaged(directory: DataFolder, name: str) -> bool:
     try:
-        ClusterSecrets.decode(folder.read_secret("secrets", name))
+        ClusterSecrets.decode(directory.read_secret("secrets", name))
     except InvalidInput:
         return True
     return False
 
 
 def is_node_folder(data_dir: Path) -> bool:
-    """Whether the folder contains a node."""
+    """Return whether `data_dir` is the data directory of an existing node."""
     return (data_dir / MARKER_NAME).exists()
 
 
-SMALL_BYTES = 32 << 20  # of a catalog, so that several of them can be compared
+SMALL_CATALOG_BYTES = 32 << 20  # catalogs up to this size are cheap enough to fetch several and compare them
 
 
-class _Wanted(NamedTuple):
+class _RestoreRequest(NamedTuple):
     at_ms: int | None
     ignores_full_nodes: bool
     progress: Callable[[int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class _Found:
-    """The installed snapshot, and the highest numbers that it or any survivor knows."""
+class _InstalledSnapshot:
+    """The installed snapshot, and the highest log index, term and generation known to it or to any surviving node."""
 
     snapshot: Snapshot
-    index: int  # of the log
+    index: int
     term: int
     generation: int
-    is_chosen: bool  # by the owner, who gives up later states
+    is_chosen: bool  # the user picked this snapshot, and so discards the later ones
 
 
-async def _find(sheet: RecoverySheet, addresses: Sequence[str], wanted: _Wanted, folder: Path) -> _Found | ClusterLives:
-    """Install the wanted snapshot as the catalog."""
-    spare, catalog = folder / "tmp" / SNAPSHOT_NAME, folder / "catalog.sqlite"
+async def _install_snapshot(
+    sheet: RecoverySheet, addresses: Sequence[str], request: _RestoreRequest, directory: Path
+) -> _InstalledSnapshot | ClusterLives:
+    """Contact the surviving nodes and install the requested snapshot as the catalog.
+
+    Returns ClusterAlive instead if a full node responds, unless the request ignores full nodes.
+    """
+    temporary, catalog = directory / "tmp" / SNAPSHOT_NAME, directory / "catalog.sqlite"
     async with Survivors(sheet) as survivors:
         await survivors.ask_known(addresses)
         await survivors.ask(survivors.addresses_of("full"), timeout_s=MORE_TIMEOUT_S)
         await survivors.drop_strangers()
-        for survivor in survivors.full_nodes if not wanted.ignores_full_nodes else ():
+        for survivor in survivors.full_nodes if not request.ignores_full_nodes else ():
             return ClusterLives(str(survivor.node), await survivors.invitation(survivor))
         candidates: Sequence[Candidate] = survivors.pointers()
-        if wanted.at_ms is not None:
-            candidates = await _states_until(sheet, survivors, wanted, spare.parent)
-        rescued = await rescue_catalog(sheet, candidates, survivors, spare, catalog)
+        if request.at_ms is not None:
+            candidates = await _snapshots_until(sheet, survivors, request, temporary.parent)
+        rescued = await rescue_catalog(sheet, candidates, survivors, temporary, catalog)
         removed = 0
-        if wanted.at_ms is None:
-            fuller, removed = await _before_removal(sheet, survivors, rescued.pointer, wanted, spare.parent)
-            if fuller is not None:
+        if request.at_ms is None:
+            before_removal, removed = await _before_removal(
+                sheet, survivors, rescued.pointer, request, temporary.parent
+            )
+            if before_removal is not None:
                 await asyncio.to_thread(delete_catalog, catalog)
-                rescued = await rescue_catalog(sheet, [fuller], survivors, spare, catalog)
+                rescued = await rescue_catalog(sheet, [before_removal], survivors, temporary, catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
-            found = await asyncio.to_thread(described, reader, rescued, vaults, lost)
+            found = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
             listed = (str(NodeId(record.node)) for record in survivors.storing_vaults)
             silent = tuple(node for node in listed if node not in vaults)
             found = replace(found, removed_later=removed, silent=silent)
         finally:
             await asyncio.to_thread(reader.close)
         index = max(survivors.revision, rescued.facts.index)
-        return _Found(found, index, rescued.facts.term, survivors.generation, wanted.at_ms is not None)
+        return _InstalledSnapshot(found, index, rescued.facts.term, survivors.generation, request.at_ms is not None)
 
 
-async def _states_until(sheet: RecoverySheet, vaults: Survivors, wanted: _Wanted, folder: Path) -> Sequence[Candidate]:
-    """The states that existed at the wanted moment, the newest first. NotFound: there are none."""
-    past = VaultSnapshots(sheet, Places([vaults]), folder)
-    await past.find_states(wanted.progress)
-    if found := [state for state in reversed(past.states) if state.since_ms <= (wanted.at_ms or 0)]:
+async def _snapshots_until(
+    sheet: RecoverySheet, vaults: Survivors, request: _RestoreRequest, directory: Path
+) -> Sequence[Candidate]:
+    """Return the snapshots that existed at the requested time, newest first. Raises NotFound if there are none."""
+    snapshots = VaultSnapshots(sheet, Places([vaults]), directory)
+    await snapshots.find_states(request.progress)
+    if found := [state for state in reversed(snapshots.states) if state.since_ms <= (request.at_ms or 0)]:
         return found
-    raise NotFound("these nodes have no state that is so old: 'dfs-core recovery files' lists those that there are")
+    raise NotFound("these nodes have no snapshot that old: 'dfs-core recovery files' lists the available ones")
 
 
 async def _before_removal(
-    sheet: RecoverySheet, vaults: Survivors, restored: Candidate, wanted: _Wanted, folder: Path
+    sheet: RecoverySheet, vaults: Survivors, restored: Candidate, request: _RestoreRequest, directory: Path
 ) -> tuple[Candidate | None, int]:
-    """The last state after which files were only removed, and more than a tenth; and how many.
+    """Find the last snapshot before a mass removal, and return it with the number of files removed since.
 
-    Among all states, since an attacker can take so many snapshots that vaults have pointers to no others.
+    A mass removal means that more than a tenth of the files were removed, and none added or changed. Returns (None, 0)
+    if there was none. All snapshots are searched, because an attacker can take so many new ones that the vaults keep no
+    pointers to older ones.
     """
-    with tempfile.TemporaryDirectory(dir=folder) as name:
-        past = VaultSnapshots(sheet, Places([vaults]), Path(name))
-        with suppress(DfsError):  # a better choice is looked for, and there is one without it
-            await past.find_states(wanted.progress)
-        newest = next((at for at, state in enumerate(past.states) if state.root == restored.root), 0)
+    with tempfile.TemporaryDirectory(dir=directory) as name:
+        snapshots = VaultSnapshots(sheet, Places([vaults]), Path(name))
+        with suppress(DfsError):  # the search is optional: the restore works without it
+            await snapshots.find_states(request.progress)
+        newest = next((at for at, state in enumerate(snapshots.states) if state.root == restored.root), 0)
 
         async def removed_since(at: int) -> int:
-            now, state = past.states[newest], past.states[at]
-            if now.size > SMALL_BYTES and state.size <= now.size:  # it takes long to fetch, and files take space
+            now, state = snapshots.states[newest], snapshots.states[at]
+            if (
+                now.size > SMALL_CATALOG_BYTES and state.size <= now.size
+            ):  # slow to fetch, and unlikely to have more files
                 return 0
             with suppress(DfsError):
-                compared = await past.compare(now, state)
+                compared = await snapshots.compare(now, state)
                 since = compared.since
                 if since is None or not compared.is_cliff or since.added or since.changed:
                     return 0
-                catalogs = await past.catalog(now), await past.catalog(state)
+                catalogs = await snapshots.catalog(now), await snapshots.catalog(state)
                 return 0 if await asyncio.to_thread(has_given_up, *catalogs) else since.removed
             return 0
 
@@ -418,13 +444,13 @@ async def _before_removal(
         while high - low > 1:
             removed = await removed_since(middle := (low + high) // 2)
             low, high, most = (middle, high, removed) if removed >= most else (low, middle, most)
-        return (past.states[low], most) if most else (None, 0)
+        return (snapshots.states[low], most) if most else (None, 0)
 
 
-def described(
+def summarize(
     catalog: CatalogReader, rescued: RescuedCatalog, vaults: tuple[str, ...], lost_files: tuple[LostVersion, ...]
 ) -> Snapshot:
-    """What was found, for people. Blocks."""
+    """Summarize a restored catalog for the user. Does blocking I/O."""
     pointer = rescued.pointer
     return Snapshot(
         number=pointer.number,
@@ -444,16 +470,16 @@ def _write_new_log(
     path: Path,
     sheet: RecoverySheet,
     me: MemberRecord,
-    found: _Found,
+    found: _InstalledSnapshot,
     token: Callable[[int], bytes],
 ) -> None:
-    """Begin the log behind the snapshot: this node is the only voter and a member, the lost nodes are removed."""
+    """Start a new log after the snapshot, which admits this node as the only voter and removes the lost nodes."""
     lost, term = found.snapshot.lost, found.term
     with closing(CatalogReader(path / "catalog.sqlite")) as reader:
         layout, epochs, log = reader.layout(), reader.secret_epochs(), reader.generation()
     if not lost:
-        raise StoreError("the snapshot lists no full node, so it cannot be of a working cluster")
-    stand_at = first_free_index(found.index)
+        raise StoreError("the snapshot lists no full node, so it cannot come from a working cluster")
+    base_index = first_free_index(found.index)
     generation = BeginGeneration(token(16), max(log.number, found.generation) + 1, token(16))
     commands: list[AnyCommand] = [generation, Admit(token(16), token(32), me, NodeId.parse(lost[0]).digest, LEVEL)]
     commands += [SetMember(token(16), NodeId.parse(node).digest, state="removed") for node in lost]
@@ -467,18 +493,18 @@ def _write_new_log(
     ]
     configuration = Configuration.of([me.node]).encode()
     entries = [
-        LogEntry(stand_at + 1, term + 1, CONFIGURATION, configuration),
-        LogEntry(stand_at + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
+        LogEntry(base_index + 1, term + 1, CONFIGURATION, configuration),
+        LogEntry(base_index + 2, term + 1, COMMAND, encode_batch(0, [encode_command(each) for each in commands])),
     ]
-    move_catalog(path / "catalog.sqlite", stand_at, me.node, generation, is_chosen=found.is_chosen)
-    begin_log(path / "log.sqlite", index=stand_at, term=term, founder=me.node, entries=entries)
-    save_members(path, _members(layout, me, lost, stand_at + 2, generation))
+    move_catalog(path / "catalog.sqlite", base_index, me.node, generation, is_chosen=found.is_chosen)
+    begin_log(path / "log.sqlite", index=base_index, term=term, founder=me.node, entries=entries)
+    save_members(path, _members(layout, me, lost, base_index + 2, generation))
 
 
 def _members(
     layout: Layout, me: MemberRecord, lost: Sequence[str], revision: int, generation: BeginGeneration
 ) -> MembersKnown:
-    """The member list that results from these entries."""
+    """Return the member list as it will be after the first entries of the new log."""
     records = [
         msgspec.structs.replace(record, state="removed") if str(NodeId(record.node)) in lost else record
         for record in map(record_of, layout.members)
@@ -500,7 +526,7 @@ _PAGE = 1000
 
 @dataclass(frozen=True, slots=True)
 class DrillResult:
-    """The result of `drill`. `failed`: files that could not be read, and why."""
+    """The result of `drill`. `failed` lists the key and the error of each file that could not be read."""
 
     snapshot: Snapshot
     read: int
@@ -521,40 +547,39 @@ def drill(
     chances: Random,
     progress: Callable[[int, int], None] = lambda done, files: None,
 ) -> DrillResult:
-    """Test whether the vaults and this sheet could restore everything. Changes nothing on any node.
+    """Test whether the vaults and the recovery sheet could restore everything. Nothing changes on any node.
 
-    This does what `restore` does before its confirmation, in a temporary folder: it installs the newest snapshot,
-    asks the vaults for every chunk in it, reads files and compares their hashes. `addresses` are those of vaults or
-    of nodes that know them. `sample`: how many files to read; None: all. `progress(done, files)` is called after
-    each.
+    In a temporary directory, this installs the newest snapshot as `restore` would, checks that the vaults have every
+    chunk in it, then reads files and verifies their hashes. `addresses` lists vaults, or nodes that know the vaults.
+    `sample` is the number of files to read, or None for all. `progress(done, files)` is called after each file.
 
-    PeerUnreachable: no node answered. NotFound: no vault, or no usable snapshot.
+    Raises PeerUnreachable if no node responds, and NotFound if there is no vault or no usable snapshot.
     """
-    with tempfile.TemporaryDirectory(prefix="dfs-drill-") as folder:
-        return asyncio.run(rehearse(sheet, addresses, Path(folder), sample, chances, progress))
+    with tempfile.TemporaryDirectory(prefix="dfs-drill-") as directory:
+        return asyncio.run(rehearse(sheet, addresses, Path(directory), sample, chances, progress))
 
 
 async def rehearse(
     sheet: RecoverySheet,
     addresses: Sequence[str],
-    folder: Path,
+    directory: Path,
     sample: int | None,
     chances: Random,
     progress: Callable[[int, int], None] = lambda done, files: None,
     *,
     size_max: int = FILE_BYTES_MAX,
 ) -> DrillResult:
-    """As `drill`, in an existing folder. The sample has no files of more than `size_max` bytes."""
+    """Run a restore drill in an existing directory; see `drill`. Files larger than `size_max` are not sampled."""
     async with Survivors(sheet) as survivors:
         await survivors.ask_vaults(addresses)
-        catalog = folder / "catalog.sqlite"
-        rescued = await rescue_catalog(sheet, survivors.pointers(), survivors, folder / "snapshot.sqlite", catalog)
+        catalog = directory / "catalog.sqlite"
+        rescued = await rescue_catalog(sheet, survivors.pointers(), survivors, directory / "snapshot.sqlite", catalog)
         reader = await asyncio.to_thread(CatalogReader, catalog)
         try:
             lost = await lost_versions(reader, survivors.lacking)
             vaults = tuple(str(survivor.node) for survivor in survivors.found)
-            snapshot = await asyncio.to_thread(described, reader, rescued, vaults, lost)
-            chosen = await asyncio.to_thread(_choose, reader, sample, chances, size_max)
+            snapshot = await asyncio.to_thread(summarize, reader, rescued, vaults, lost)
+            chosen = await asyncio.to_thread(_sample_files, reader, sample, chances, size_max)
             files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=survivors, catalog=reader)
             failed, read_bytes = [], 0
             for done, version in enumerate(chosen, 1):
@@ -569,8 +594,8 @@ async def rehearse(
     return DrillResult(snapshot, len(chosen), read_bytes, tuple(failed))
 
 
-def _choose(catalog: CatalogReader, sample: int | None, chances: Random, size_max: int) -> list[Version]:
-    """A random sample of the current versions, by key."""
+def _sample_files(catalog: CatalogReader, sample: int | None, rng: Random, size_max: int) -> list[Version]:
+    """Return a random sample of the current versions of at most `size_max` bytes, sorted by key."""
     chosen: list[str] = []
     seen, after = 0, ""
     while page := catalog.list(after=after, limit=_PAGE):
@@ -581,7 +606,7 @@ def _choose(catalog: CatalogReader, sample: int | None, chances: Random, size_ma
             seen += 1
             if sample is None or len(chosen) < sample:
                 chosen.append(version.key)
-            elif (place := chances.randrange(seen)) < sample:
-                chosen[place] = version.key
-    found = (catalog.current(key) for key in sorted(chosen))  # versions of a listing have no heads
+            elif (slot := rng.randrange(seen)) < sample:
+                chosen[slot] = version.key
+    found = (catalog.current(key) for key in sorted(chosen))  # a listing omits the versions' heads, so read them again
     return [version for version in found if version is not None]

@@ -1,10 +1,10 @@
-"""The drill by itself: once a week, the leader tests whether the vaults and the cluster's secrets would restore it.
+"""Automatic restore drill: once a week, the leader tests whether the vaults and the secrets could restore the cluster.
 
-This is `recovery drill` from within a full node, which has all that is on the recovery sheet. Every node shows the last
-result, which travels with the health report, so a new leader goes on from there.
+This is `recovery drill` run inside a full node, which has everything that is on the recovery sheet. The last result is
+part of the health report, so every node shows it and a new leader continues the schedule.
 
-It tests what `health` claims, so nothing is tested before the vaults have everything, or without a vault that this node
-can dial: a result would only say that something is not there yet, or behind a router.
+The drill verifies what `health` claims. It therefore does not run before the vaults have everything, or without a vault
+that this node can dial: a failure would only mean that data is still being copied, or that a vault is behind a router.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from dfs_core.store.node_state import NodeState
 
 DOCUMENT = "drill"
 PERIOD_S = 7 * 86400.0
-AGAIN_S = 86400.0  # after a drill that found something
-FIRST_S = 600.0  # after the start of a node, so that a new cluster has its result on the first day
+AGAIN_S = 86400.0  # after a drill that failed or was inconclusive
+FIRST_S = 600.0  # after the node starts; short, so that a new cluster has a result on its first day
 LOOK_S = 60.0
-FILES = 20  # read in each drill
-FILE_BYTES_MAX = 64 << 20  # of each
-_ROOM = 3  # times the size of the catalog, which is unpacked in the node's folder
+SAMPLE_FILES = 20  # files read in each drill
+FILE_BYTES_MAX = 64 << 20  # larger files are not sampled
+_SPACE_FACTOR = 3  # the free space needed to unpack a snapshot, as a multiple of the catalog's size
 
 
 class DrillWorker:
-    """The worker. On other nodes than the leader it only remembers the last result."""
+    """The background worker that runs the weekly restore drill on the leader. Other nodes only save the last result."""
 
     name = "drill"
 
@@ -52,38 +52,42 @@ class DrillWorker:
         state: NodeState,
         told: Callable[[], VaultCover],
     ) -> None:
-        """`addresses` of a vault. `told()`: what the last health report says of the vaults. Blocks."""
+        """Load the last result. Does blocking I/O.
+
+        `addresses(node)` returns a vault's addresses. `vault_cover()` returns the part of the latest health report that
+        describes the vaults.
+        """
         self._cluster, self._consensus, self._members = context.cluster, context.consensus, context.members
         self._peers, self._clock = context.peers, context.clock
         self._started_at, self._not_before = context.clock.now(), 0.0
-        self._folder, self._keyring, self._addresses = folder, keyring, addresses
-        self._state, self._told = state, told
-        kept = state.get(DOCUMENT)
-        self.last = msgspec.msgpack.decode(kept, type=Drilled) if kept is not None else Drilled()
+        self._data_dir, self._keyring, self._addresses = folder, keyring, addresses
+        self._state, self._vault_cover = state, told
+        saved = state.get(DOCUMENT)
+        self.last = msgspec.msgpack.decode(saved, type=Drilled) if saved is not None else Drilled()
         self.figures = WorkerStats()
 
     async def step(self) -> bool:
-        """Test a restore if it is time. True: done."""
-        if self._told().drilled.at_ms > self.last.at_ms:
-            await self._keep(self._told().drilled)
-        if not (self._consensus.leads and self._told().restorable and self._is_due()):
+        """Run a restore drill if one is due and this node is the leader. Return whether a drill produced a result."""
+        if self._vault_cover().drilled.at_ms > self.last.at_ms:
+            await self._save(self._vault_cover().drilled)
+        if not (self._consensus.leads and self._vault_cover().restorable and self._is_due()):
             return False
         vaults = sorted(self._members.layout.vaults)
-        hidden = [vault for vault in vaults if (await self._peers.reach(vault)).failure]
-        addresses = [address for vault in vaults if vault not in hidden for address in self._addresses(vault)]
+        undialable = [vault for vault in vaults if (await self._peers.reach(vault)).failure]
+        addresses = [address for vault in vaults if vault not in undialable for address in self._addresses(vault)]
         result = await self._drill(addresses) if addresses else Drilled()
-        if not result.ok and (hidden or not self._told().restorable):
-            names = ", ".join(vault.short for vault in hidden)
-            why = f"the leader cannot dial {names}" if hidden else "the vaults did not have everything yet"
+        if not result.ok and (undialable or not self._vault_cover().restorable):
+            names = ", ".join(vault.short for vault in undialable)
+            why = f"the leader cannot dial {names}" if undialable else "the vaults did not have everything yet"
             self.figures.detail, self._not_before = f"not tested: {why}", self._clock.now() + AGAIN_S
             return False
-        await self._keep(result)
+        await self._save(result)
         self.figures.detail = ""
         self.figures.done += 1
         return True
 
     async def wait(self) -> None:
-        """Look again in a minute."""
+        """Sleep for a minute before the next check."""
         await self._clock.sleep(LOOK_S)
 
     def _is_due(self) -> bool:
@@ -95,26 +99,28 @@ class DrillWorker:
 
     async def _drill(self, vaults: list[str]) -> Drilled:
         sheet = RecoverySheet(self._cluster, self._keyring.secrets)
-        place, at_ms = self._folder / "tmp" / "drill", int(self._clock.wall() * 1000)
+        work_dir, at_ms = self._data_dir / "tmp" / "drill", int(self._clock.wall() * 1000)
         try:
-            await asyncio.to_thread(self._make_room, place)
-            found = await rehearse(sheet, vaults, place, FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
+            await asyncio.to_thread(self._prepare, work_dir)
+            found = await rehearse(sheet, vaults, work_dir, SAMPLE_FILES, SystemRandom(), size_max=FILE_BYTES_MAX)
         except DfsError as error:
             return Drilled(at_ms, False, str(error))
         finally:
-            await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
+            await asyncio.to_thread(shutil.rmtree, work_dir, ignore_errors=True)
         bad = len(found.snapshot.lost_files) + len(found.failed)
-        text = f"{bad:,} of {found.snapshot.keys:,} files would not come back; 'dfs-core recovery drill' names them"
+        text = f"{bad:,} of {found.snapshot.keys:,} files cannot be restored; 'dfs-core recovery drill' lists them"
         return Drilled(at_ms, found.ok, "" if found.ok else text, found.snapshot.keys, found.read)
 
-    def _make_room(self, place: Path) -> None:
-        """StoreError: the disk has no space for a copy of the catalog."""
-        needed = _ROOM * (self._folder / "catalog.sqlite").stat().st_size
-        if shutil.disk_usage(self._folder).free < needed:
-            raise StoreError(f"the test needs {needed:,} free bytes on the disk of the leader")
-        shutil.rmtree(place, ignore_errors=True)
-        place.mkdir()
+    def _prepare(self, work_dir: Path) -> None:
+        """Create the empty directory `work_dir`. Raises StoreError if the disk has no space for a copy of the
+        catalog.
+        """
+        needed = _SPACE_FACTOR * (self._data_dir / "catalog.sqlite").stat().st_size
+        if shutil.disk_usage(self._data_dir).free < needed:
+            raise StoreError(f"the restore test needs {needed:,} free bytes on the leader's disk")
+        shutil.rmtree(work_dir, ignore_errors=True)
+        work_dir.mkdir()
 
-    async def _keep(self, result: Drilled) -> None:
+    async def _save(self, result: Drilled) -> None:
         self.last = result
         await asyncio.to_thread(self._state.put, DOCUMENT, msgspec.msgpack.encode(result))

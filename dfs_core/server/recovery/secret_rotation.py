@@ -1,9 +1,10 @@
-"""Starting a new secret epoch.
+"""Rotate the cluster secret by starting a new secret epoch.
 
-The new secret is first stored durably by a majority of the voters, then put in force by a log entry, so no failure of a
-minority can lose a secret that is in use. It is sent only to listed full nodes. Nodes that were away request it when
-the log names the epoch; removed nodes have no link to do so. After an interrupted rotation, some nodes have a secret
-that the log never named; it is not used, and the next rotation creates another.
+A majority of the voters first saves the new secret durably, and only then does a log entry activate it, so the failure
+of a minority cannot lose a secret that is in use. The secret is sent only to full nodes on the member list. Nodes that
+were offline request it when they see the epoch in the log; removed nodes cannot connect to do so. An interrupted
+rotation leaves some nodes with a secret that is not in the log. It is never used, and the next rotation creates
+another.
 """
 
 from __future__ import annotations
@@ -27,35 +28,35 @@ from dfs_core.server.recovery.keyring import Keyring
 _log = logging.getLogger(__name__)
 
 
-HAND_OVER_TIMEOUT_S = 5.0
+TRANSFER_TIMEOUT_S = 5.0
 
 FETCH_PAUSE_S = 1.0
 
 
 class Rotation:
-    """A full node's part in rotations."""
+    """Start new secret epochs, and fetch the current secret from other full nodes if this node missed a rotation."""
 
     def __init__(self, context: FullContext, keyring: Keyring, refresh: Callable[[], Awaitable[None]]) -> None:
-        """`refresh` reads the epochs from the catalog."""
+        """`refresh` reloads the secret epochs from the catalog into the keyring."""
         self._node, self._consensus, self._members = context.node, context.consensus, context.members
         self._peers, self._clock, self._token = context.peers, context.clock, context.token
         self._keyring, self._refresh = keyring, refresh
-        self._one_at_a_time = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def rotate(self) -> SecretRotated:
-        """Start the next epoch. Afterwards it is in force, also on this node.
+        """Start the next secret epoch. On return it is active, also on this node.
 
-        NoMajority: too few voters could store the secret or decide, and the old epoch stays. Refused: another rotation
-        happened at the same time.
+        Raises NoMajority if too few voters could save the secret or commit the entry; the old epoch then stays active.
+        Raises Refused if another rotation happened concurrently.
         """
-        async with self._one_at_a_time:
+        async with self._lock:
             await self._consensus.catch_up()
             await self._refresh()
             number, secret = self._keyring.current + 1, self._token(SECRET_BYTES)
             one = ClusterSecrets({number: secret}, number)
             await asyncio.to_thread(self._keyring.hold, number, secret)
             others = self._other_full_nodes()
-            taken = await asyncio.gather(*(self._hand_over(node, number, secret) for node in others))
+            taken = await asyncio.gather(*(self._send_secret(node, number, secret) for node in others))
             holding = [self._node, *(node for node, took in zip(others, taken, strict=True) if took)]
             voters = self._consensus.configuration.voters
             missing = [voter for voter in voters if NodeId(voter) not in holding]
@@ -77,16 +78,16 @@ class Rotation:
             member.node for member in self._members.layout.members if member.holds_secrets and member.node != self._node
         )
 
-    async def _hand_over(self, node: NodeId, number: int, secret: bytes) -> bool:
+    async def _send_secret(self, node: NodeId, number: int, secret: bytes) -> bool:
         try:
-            await self._peers.call(node, HoldSecret(number, secret), timeout_s=HAND_OVER_TIMEOUT_S)
+            await self._peers.call(node, HoldSecret(number, secret), timeout_s=TRANSFER_TIMEOUT_S)
         except DfsError as error:
-            _log.info("%s does not hold the secret of epoch %d yet: %s", node.short, number, error)
+            _log.info("%s did not receive the secret of epoch %d: %s", node.short, number, error)
             return False
         return True
 
     async def run(self) -> None:
-        """Request missing secrets of epochs that are in force, for ever."""
+        """Fetch the current epoch's secret from a peer whenever this node lacks it, until cancelled."""
         while True:
             lacking = self._keyring.lacking
             if lacking is not None and await self._fetch(lacking):
@@ -94,19 +95,23 @@ class Rotation:
             await self._clock.sleep(FETCH_PAUSE_S)
 
     async def _fetch(self, epoch: SecretEpochFacts) -> bool:
-        """Ask all full nodes. What none of them has is requested again later."""
+        """Request the secret of `epoch` from each reachable full node in turn. Return whether it was fetched and
+        saved.
+        """
         alive = self._peers.alive()
         for node in (node for node in self._other_full_nodes() if node in alive):
             try:
-                told = await self._peers.call(node, AskSecret(epoch.number, epoch.hash), timeout_s=HAND_OVER_TIMEOUT_S)
-                assert isinstance(told, SecretTold)
-                secrets = ClusterSecrets({epoch.number: told.secret}, epoch.number)
+                response = await self._peers.call(
+                    node, AskSecret(epoch.number, epoch.hash), timeout_s=TRANSFER_TIMEOUT_S
+                )
+                assert isinstance(response, SecretTold)
+                secrets = ClusterSecrets({epoch.number: response.secret}, epoch.number)
                 if secrets.hash(epoch.number) != epoch.hash:
-                    _log.warning("%s told another secret for epoch %d", node.short, epoch.number)
+                    _log.warning("%s sent a wrong secret for epoch %d", node.short, epoch.number)
                     continue
-                await asyncio.to_thread(self._keyring.hold, epoch.number, told.secret)
+                await asyncio.to_thread(self._keyring.hold, epoch.number, response.secret)
             except DfsError as error:
-                _log.info("%s cannot tell the secret of epoch %d: %s", node.short, epoch.number, error)
+                _log.info("%s did not supply the secret of epoch %d: %s", node.short, epoch.number, error)
                 continue
             return True
         return False

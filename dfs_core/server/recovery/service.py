@@ -1,7 +1,8 @@
-"""A full node's part in recovery: secret epochs, recovery sheets, and catalog snapshots on vaults.
+"""Keep a running cluster recoverable: secret epochs, recovery sheets, and catalog snapshots on vaults.
 
-The catalog decides all of this. The parts here follow it: the keyring, `status` (which reminds of the recovery sheet
-until it is confirmed), the pointers, and peers. Peers report what they keep, so only what they lack is sent.
+The catalog is the source of truth for all of these. This module propagates it to the keyring, to `status` (which shows
+a reminder until the recovery sheet is confirmed), to the snapshot pointers, and to peers. Peers report what they have,
+so only those that are behind receive updates.
 """
 
 from __future__ import annotations
@@ -59,61 +60,64 @@ from dfs_core.transport.tls import recovery_context
 
 
 class PointersApi:
-    """Handlers for the owner of the recovery sheet. The link has proved the key of the recovery authority."""
+    """Handle requests from the owner of the recovery sheet: list snapshot pointers, or accept a new member list.
+
+    The TLS handshake has already proved that the sender has the recovery authority's key.
+    """
 
     def __init__(self, context: NodeContext, book: PointerBook, *, arrivals: bool) -> None:
-        """`arrivals`: as in RecoveryKept."""
-        self._members, self._events, self._book, self._arrivals = context.members, context.events, book, arrivals
-        self._follows_log = isinstance(context, FullContext)  # gets the member list from its own catalog only
+        """`arrivals` is true on a vault with a deletion hold, which records when each snapshot arrived."""
+        self._members, self._events, self._pointers, self._arrivals = context.members, context.events, book, arrivals
+        self._follows_log = isinstance(context, FullContext)  # a full node takes members only from its catalog
 
     @answers(AskRecovery)
     async def _ask(self, exchange: Exchange, _: AskRecovery) -> None:
-        await exchange.respond(RecoveryKept([pointer.encode() for pointer in self._book.pointers], self._arrivals))
+        await exchange.respond(RecoveryKept([pointer.encode() for pointer in self._pointers.pointers], self._arrivals))
 
     @answers(Introduce)
     async def _introduce(self, exchange: Exchange, request: Introduce) -> None:
         if self._follows_log:
-            raise NotAllowed("a full node takes the member list from its log only")
+            raise NotAllowed("a full node accepts member lists only from its log")
         if request.members.revision < self._members.revision:
             raise Refused("stale", f"this node has a newer member list, of revision {self._members.revision}")
         if self._members.offer(request.members):
             self._events.record(
-                "warning", ("a new member list was received under the recovery authority; this node follows it")
+                "warning", ("this node accepted a new member list from a holder of the recovery sheet's key")
             )
-        self._book.set_authority(request.epoch, request.authority)
+        self._pointers.set_authority(request.epoch, request.authority)
 
 
-LOOK_S = 3.0  # between two searches for vaults without a link
+LOOK_S = 3.0  # between attempts to reach disconnected vaults
 
 
 DIAL_TIMEOUT_S = 5.0
 
 
-AUTHORITIES_TRIED = 3  # a vault that was away during rotations knows an earlier authority
+AUTHORITIES_TRIED = 3  # a vault that was offline during rotations knows only an earlier authority
 
 
 class Introducer:
-    """Sends the member list to vaults that know none of the current full nodes.
+    """Send the member list to vaults that know none of the current full nodes.
 
-    A vault accepts links from listed members only. If all full nodes on its list were lost or replaced while it was
-    away, none can tell it of the new ones. A full node then connects under the recovery authority, which all full
-    nodes can prove, and sends the new list.
+    A vault accepts connections only from listed members. If all full nodes on its list were lost or replaced while it
+    was offline, no member can send it the new list. A full node then authenticates as the recovery authority, whose key
+    every full node has, and sends the list.
     """
 
     def __init__(self, context: FullContext, keyring: Keyring, bootstrap: Sequence[str]) -> None:
-        """`bootstrap`: addresses of unknown owners."""
+        """`bootstrap` lists further addresses to try, for which the node is not known."""
         self._context, self._members, self._peers = context, context.members, context.peers
         self._keyring, self._bootstrap = keyring, tuple(bootstrap)
-        self._proofs: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be away for weeks
+        self._tls_contexts: dict[int, tuple[NodeId, ssl.SSLContext]] = {}  # by epoch; a vault may be offline for weeks
 
     async def run(self) -> None:
-        """Search until cancelled. Wait first, because most links come up by themselves."""
+        """Try to reach disconnected vaults until cancelled. Sleep first, because most connect by themselves."""
         while True:
             await self._context.clock.sleep(LOOK_S)
             await self.step()
 
     def unlinked_vaults(self) -> list[NodeId]:
-        """The vaults on the member list without a link."""
+        """Return the vaults on the member list that are not connected to this node."""
         alive = self._peers.alive()
         return [
             member.node
@@ -122,17 +126,17 @@ class Introducer:
         ]
 
     async def step(self) -> int:
-        """Try all addresses where such a vault may be. Returns how many vaults took the member list."""
+        """Offer the member list at every address where a disconnected vault may be. Return how many accepted it."""
         vaults = self.unlinked_vaults()
         if not vaults or not self._keyring.authority[1]:
             return 0
         members = {member.node: member for member in self._members.layout.members}
-        # Where it was heard last, and where it was when it joined.
+        # Each vault's latest known addresses, and those that it had when it joined.
         addresses = [each for node in vaults for each in (*self._peers.addresses(node), *members[node].addresses)]
-        taken = await asyncio.gather(
+        accepted = await asyncio.gather(
             *(self._introduce(address, vaults) for address in dict.fromkeys((*addresses, *self._bootstrap)))
         )
-        return sum(taken)
+        return sum(accepted)
 
     async def _introduce(self, address: str, vaults: Sequence[NodeId]) -> bool:
         epoch, authority = self._keyring.authority
@@ -140,17 +144,17 @@ class Introducer:
         known = msgspec.structs.replace(self._members.known, voters=voters)
         for number in sorted(self._keyring.secrets.epochs, reverse=True)[:AUTHORITIES_TRIED]:
             try:
-                await self._say(address, number, vaults, Introduce(known, epoch, authority))
+                await self._send(address, number, vaults, Introduce(known, epoch, authority))
             except DfsError as error:
                 _log.debug("%s: the member list was not accepted: %s", address, error)
                 continue
-            _log.info("%s: the vault took the new member list", address)
+            _log.info("%s: the vault accepted the new member list", address)
             return True
         return False
 
-    async def _say(self, address: str, epoch: int, vaults: Sequence[NodeId], message: Introduce) -> None:
+    async def _send(self, address: str, epoch: int, vaults: Sequence[NodeId], message: Introduce) -> None:
         host, port = split_host_port(address)
-        authority, context = await self._proof(epoch)
+        authority, context = await self._credentials(epoch)
         hello = Hello.of(HelloFacts(), cluster=self._context.cluster.digest, node=authority.digest, purpose="control")
         link = await connect_tls(
             host,
@@ -166,31 +170,31 @@ class Introducer:
         finally:
             await link.close("introduced")
 
-    async def _proof(self, epoch: int) -> tuple[NodeId, ssl.SSLContext]:
-        """The recovery authority of an epoch, and the TLS context that proves its key."""
-        if epoch not in self._proofs:
+    async def _credentials(self, epoch: int) -> tuple[NodeId, ssl.SSLContext]:
+        """Return the id of an epoch's recovery authority, and a TLS context that authenticates as it."""
+        if epoch not in self._tls_contexts:
             identity = recovery_authority(self._keyring.secrets, epoch)
-            self._proofs[epoch] = identity.node_id, await asyncio.to_thread(recovery_context, identity)
-        return self._proofs[epoch]
+            self._tls_contexts[epoch] = identity.node_id, await asyncio.to_thread(recovery_context, identity)
+        return self._tls_contexts[epoch]
 
 
-OPERATORS_PAUSE_S = 60.0  # between snapshots: each pushes an older one out of what nodes remember
+OPERATORS_PAUSE_S = 60.0  # between an operator's snapshots, because each one evicts an older snapshot pointer
 
 
 _log = logging.getLogger(__name__)
 
 
-HELD = "after the forced recovery (generation {} of the log), nothing is collected and nothing expires"
+GC_PAUSED = "after the forced recovery (generation {} of the log), garbage collection and expiry are paused"
 
 
-SHARE_PAUSE_S = 1.0  # as often as peers report
+SHARE_PAUSE_S = 1.0  # matches the interval of the peers' reports
 
 
 class RecoveryParts:
-    """Builds the parts, which `tasks` runs, and answers requests about epochs, sheets, snapshots and secrets.
+    """Own a full node's recovery components, and handle requests about secrets, recovery sheets and snapshots.
 
-    Before a secret is given to a peer, the peer is looked up in the member list once more: it may have been removed
-    since the link was opened.
+    `tasks` returns the coroutines that run the components. Before a secret is sent to a peer, the member list is
+    checked again, because the peer may have been removed since it connected.
     """
 
     def __init__(
@@ -205,9 +209,10 @@ class RecoveryParts:
         facts: NodeFacts,
         introduces: bool,
     ) -> None:
-        """`introduces`: send the member list to vaults that know no full node, over TLS.
+        """Build the components and load the secret epochs from the catalog. Does blocking I/O.
 
-        Follows the catalog at once and blocks. StoreError: the secrets belong to another cluster.
+        If `introduces` is set, the member list is sent over TLS to vaults that know no current full node. Raises
+        StoreError if this node's secrets belong to another cluster.
         """
         self.keyring, self.book = keyring, book
         self._context, self._catalog, self._facts, self._writer = context, context.catalog, facts, writer
@@ -217,39 +222,39 @@ class RecoveryParts:
         maker = SnapshotMaker(context, folder=folder, secrets=keyring.for_sealing, writer=writer)
         self.upkeep = SnapshotUpkeep(context, identity=identity, maker=maker, book=book, known=self.known)
         self.introducer = Introducer(context, keyring, facts.config.bootstrap)
-        self._taken_at = -OPERATORS_PAUSE_S  # by an operator
+        self._taken_at = -OPERATORS_PAUSE_S  # when an operator last took a snapshot
         self._changed = asyncio.Event()
-        self.held = ""  # why nothing may be deleted at the moment
-        self._follow()
+        self.held = ""  # why garbage collection is paused; empty if it is not
+        self._load()
 
     def applied(self, results: Sequence[Applied]) -> None:
-        """Queue the changes of applied entries. Called in the event loop."""
+        """Schedule a refresh if the applied entries changed the recovery state. Runs in the event loop."""
         if any(isinstance(change, RecoveryChanged) for result in results for change in result.changes):
             self._changed.set()
 
     def reload_soon(self) -> None:
-        """Read everything again: a snapshot has replaced the catalog."""
+        """Schedule a refresh after a snapshot has replaced the catalog."""
         self._changed.set()
 
     def tasks(self) -> list[Coroutine[Any, Any, None]]:
-        """What runs as long as the node does."""
+        """Return the coroutines that run as long as the node does."""
         own = [self._run(), self._share(), self.rotation.run()]
         return [*own, self.introducer.run()] if self._introduces else own
 
     async def refresh(self) -> None:
-        """Follow the current state of the catalog."""
+        """Reload the secret epochs and the GC pause from the catalog."""
         epochs, log = await asyncio.to_thread(lambda: (self._catalog.secret_epochs(), self._catalog.generation()))
-        self._take_over(epochs, log)
+        self._update(epochs, log)
 
-    def _follow(self) -> None:
-        self._take_over(self._catalog.secret_epochs(), self._catalog.generation())
+    def _load(self) -> None:
+        self._update(self._catalog.secret_epochs(), self._catalog.generation())
 
-    def _take_over(self, epochs: Sequence[SecretEpochFacts], log: GenerationFacts) -> None:
-        self.held = advised(HELD.format(log.number), LIFT()) if log.held else ""
+    def _update(self, epochs: Sequence[SecretEpochFacts], log: GenerationFacts) -> None:
+        self.held = advised(GC_PAUSED.format(log.number), LIFT()) if log.held else ""
         before = self.keyring.current
         self.keyring.follow(epochs)
         if self.keyring.current != before:
-            _log.info("secret epoch %d is in force", self.keyring.current)
+            _log.info("secret epoch %d is now active", self.keyring.current)
         self._facts.secret_epoch, self._facts.recovery_confirmed = self.keyring.current, self.keyring.confirmed
         epoch, authority = self.keyring.authority
         if authority:
@@ -262,21 +267,22 @@ class RecoveryParts:
             await self.refresh()
 
     async def _share(self) -> None:
-        told: set[tuple[NodeId, int]] = set()
+        notified: set[tuple[NodeId, int]] = set()
         while True:
             message, newest = self.book.to_share(), self.book.newest
             behind = {*self.behind()}
-            if self._members.known.generation:  # released vaults still report the numbers of an earlier one
-                behind |= {node for node in self._peers.alive() if (node, newest) not in told}
-                told = {(node, newest) for node in self._peers.alive()}
+            if self._members.known.generation:  # vaults of older releases still report an earlier generation's numbers
+                behind |= {node for node in self._peers.alive() if (node, newest) not in notified}
+                notified = {(node, newest) for node in self._peers.alive()}
             for node in sorted(behind):
                 self._peers.notify(node, message)
             await self.upkeep.update_sealed()
             await self._context.clock.sleep(SHARE_PAUSE_S)
 
     def known(self, node: NodeId) -> int:
-        """The newest snapshot to which `node` has a saved pointer, by its last report; 0: none, or the node is not
-        reachable.
+        """Return the number of the newest snapshot that `node` has a saved pointer to, according to its last report.
+
+        Returns 0 if it has none or is unreachable.
         """
         if node == self._facts.node:
             return self._facts.snapshot
@@ -284,7 +290,7 @@ class RecoveryParts:
         return report.snapshot if report is not None and node in self._peers.alive() else 0
 
     def behind(self) -> list[NodeId]:
-        """The peers that reported less than this node keeps."""
+        """Return the reachable peers that report an older snapshot pointer or secret epoch than this node has."""
         alive, reports = self._peers.alive(), self._facts.reports
         return [
             node
@@ -296,7 +302,9 @@ class RecoveryParts:
 
     @answers(ConfirmRecovery)
     async def _confirm(self, exchange: Exchange, _: ConfirmRecovery) -> None:
-        """Note in the log that the sheet of the current epoch is safe, so that no node reminds of it any more."""
+        """Record in the log that the current recovery sheet is in a safe place, which ends the reminder on all
+        nodes.
+        """
         await self._context.consensus.catch_up()
         await self.refresh()
         await self._writer.decide(ConfirmSheet(self._writer.command_id(), self.keyring.current))
@@ -305,14 +313,14 @@ class RecoveryParts:
 
     @answers(LiftForcedHold)
     async def _lift(self, exchange: Exchange, _: LiftForcedHold) -> None:
-        """Allow deletions again after a forced recovery."""
+        """End the GC pause that follows a forced recovery."""
         await self._context.consensus.catch_up()
         log = await asyncio.to_thread(self._catalog.generation)
         if not log.held:
-            raise InvalidInput("there is nothing to lift: collecting and expiry are already allowed")
+            raise InvalidInput("there is nothing to lift: garbage collection and expiry are not paused")
         await self._writer.decide(LiftHold(self._writer.command_id(), log.number))
         await self.refresh()
-        self._context.events.record("warning", "collecting and expiry were allowed again after the forced recovery")
+        self._context.events.record("warning", "garbage collection and expiry were resumed after the forced recovery")
 
     @answers(GetSecretEpochs)
     async def _epochs(self, exchange: Exchange, _: GetSecretEpochs) -> None:
@@ -352,7 +360,7 @@ class RecoveryParts:
 
     async def _snapshots(self) -> SnapshotsListed:
         stale = not await self._context.consensus.catch_up()
-        kept = await asyncio.to_thread(self._catalog.snapshots)
+        snapshots = await asyncio.to_thread(self._catalog.snapshots)
         cluster = await asyncio.to_thread(self._catalog.cluster)
         log_ms = cluster.log_ms if cluster is not None else 0
         nodes = [member.node for member in self._members.layout.members if member.is_node]
@@ -365,7 +373,7 @@ class RecoveryParts:
                 age_s=(log_ms - each.log_ms) / 1000,
                 known=sum(self.known(node) >= each.number for node in nodes),
             )
-            for each in kept
+            for each in snapshots
         ]
         return SnapshotsListed(listed, len(nodes), stale)
 
@@ -388,4 +396,4 @@ class RecoveryParts:
         peer = exchange.link.peer
         member = self._members.member(peer) if peer is not None else None
         if member is None or not member.holds_secrets:
-            raise NotAllowed("secrets are given to full nodes on the member list only")
+            raise NotAllowed("secrets are exchanged only with full nodes on the member list")

@@ -1,5 +1,6 @@
-"""Serves the files of one past state to clients on this machine, without a node: whatever lists and retrieves files
-works with it, and nothing can be changed.
+"""Serve the files of one catalog snapshot read-only to local clients, without a running node.
+
+Any client that lists and retrieves files works with it.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from dfs_core.server.api.keys import KeyFacts, KeyListings, Lookup
 from dfs_core.transport.listener import ControlListener
 
 
-class _Past:
-    """A log in which nothing happens any more, and the nodes of a cluster that nobody asks."""
+class _StaticCluster:
+    """A stand-in for the log and the chunk holders: always caught up, and with no reachable nodes."""
 
     async def catch_up(self, *, leader_wait_s: float = 0.0) -> bool:
         return True
@@ -44,19 +45,19 @@ class _Past:
 
 @asynccontextmanager
 async def served(sheet: RecoverySheet, catalog: Path, chunks: ChunkSource, socket: Path) -> AsyncIterator[None]:
-    """Answer clients at `socket` until the block ends."""
-    past, clock = _Past(), SystemClock()
+    """Serve the files in `catalog` on the Unix socket `socket` for the duration of the `async with` block."""
+    cluster, clock = _StaticCluster(), SystemClock()
     events = EventBus(clock)
     transfers = Transfers(clock, events)
     reader = await asyncio.to_thread(CatalogReader, catalog)
     files = FileReader(cluster=sheet.cluster, secrets=lambda: sheet.secrets, chunks=chunks, catalog=reader)
-    lookup = Lookup(past, files)
-    nobody = MemberList(MembersKnown(0, 1, []))
-    facts = KeyFacts(catalog=reader, chunks=past, members=nobody, full_nodes_up=lambda: 0)
+    lookup = Lookup(cluster, files)
+    no_members = MemberList(MembersKnown(0, 1, []))
+    facts = KeyFacts(catalog=reader, chunks=cluster, members=no_members, full_nodes_up=lambda: 0)
     dispatcher = Dispatcher(
-        applied=lambda: 0, clock=clock, instead=lambda: "this is a state of the past: it can only be read"
+        applied=lambda: 0, clock=clock, instead=lambda: "this is a snapshot of the past and is read-only"
     )
-    dispatcher.add(KeyListings(log=past, catalog=reader, lookup=lookup, facts=facts))
+    dispatcher.add(KeyListings(log=cluster, catalog=reader, lookup=lookup, facts=facts))
     dispatcher.add(
         RetrievingApi(reader=files, lookup=lookup, facts=facts, transfers=transfers, moved=lambda stored, read: None)
     )

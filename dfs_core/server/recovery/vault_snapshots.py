@@ -1,12 +1,11 @@
-"""The states of a cluster that its vaults still have, read with the recovery sheet alone.
+"""Find and read the catalog snapshots that a cluster's vaults still have, using only the recovery sheet.
 
-Each state is a catalog snapshot. No pointer, signature or member list is believed, since whoever has the cluster's
-secrets can forge all of them. What counts is when a snapshot's root came to the vault, by the vault's own record: **a
-snapshot that has been there since T contains nothing that was done after T.** A forged one shows in what changed since
-the one before.
+No pointer, signature or member list is trusted, because anyone with the cluster's secrets can forge them. What counts
+is the vault's own record of when a snapshot's root arrived: **a snapshot that has been on the vault since time T
+contains nothing that was done after T.** A forged snapshot shows up in its differences from the previous one.
 
-A root opens only with its number. Numbers rise from snapshot to snapshot, so those behind the last known one are tried
-first. The oldest roots come first, because an attacker can add false ones, but not date them back.
+A root can be decrypted only with its snapshot number. Numbers increase, so those just above the last known one are
+tried first. The oldest roots are processed first, because an attacker can add false roots but cannot backdate them.
 """
 
 from __future__ import annotations
@@ -28,35 +27,37 @@ from dfs_core.model.ids import Address
 from dfs_core.replication.workers.catalog_snapshots import Root, fetch_snapshot, open_snapshot_root
 from dfs_core.server.recovery.vault_sources import Arrival, Place
 
-NUMBERS_NEAR = 500  # tried behind the last known one
+NUMBERS_NEAR = 500  # how many numbers above the last known one are tried first
 NUMBERS_MAX = 2_000_000  # a snapshot each minute for four years
-VAIN_SEARCHES = 2  # among all numbers, before other roots are only compared with their neighbours
-ROOTS_AT_ONCE = 32  # fetched at the same time: a vault may have thousands, and be far away
-SHOWN = 12  # states in a listing, if nothing strange happened between them
-CLIFF = 0.1  # of all files, replaced or removed from one state to the next
-READINGS_MAX = 60  # of catalogs for a listing
-CATALOGS_KEPT = 3  # on disk at once
-SPARE_BYTES = 1 << 28  # of the disk that a catalog leaves free
+FAILED_SEARCHES_MAX = 2  # failed searches of all numbers, after which only nearby and lower numbers are tried
+ROOTS_AT_ONCE = 32  # a vault may have thousands of roots, and high latency
+OVERVIEW_SNAPSHOTS = 12  # snapshots in an overview, unless a mass change adds more
+MASS_CHANGE_FRACTION = (
+    0.1  # the fraction of files, replaced or removed between two snapshots, that counts as a mass change
+)
+CATALOG_READS_MAX = 60  # the most catalogs read for one overview
+CATALOGS_KEPT = 3  # unpacked catalogs cached on disk
+SPARE_BYTES = 1 << 28  # disk space that must stay free after unpacking a catalog
 
 _EPOCH = struct.Struct(f">{len(ROOT_MARKER)}xI")
 
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """A catalog snapshot whose root opens."""
+    """A catalog snapshot on a vault whose root could be decrypted with the recovery sheet."""
 
     root: Address
     number: int
     epoch: int
     size: int  # of its catalog
-    since_ms: int  # when its root arrived; where nobody knows, when it was made by the clock of that node
+    since_ms: int  # when its root arrived; if that is unknown, when it was taken, by the clock of the node that took it
 
     def __str__(self) -> str:
         return f"snapshot {self.number}"
 
 
 class Compared(NamedTuple):
-    """A state, and what changed since an earlier one; None: there is no earlier one."""
+    """A snapshot (`state`), its file totals, and the changes since an earlier one; `since` is None if there is none."""
 
     state: State
     totals: Totals
@@ -64,28 +65,28 @@ class Compared(NamedTuple):
 
     @property
     def is_cliff(self) -> bool:
-        """Whether so many files were replaced or removed that an attack or a mistake may be the reason."""
+        """Whether so many files were replaced or removed that an attack or a mistake may be the cause."""
         if self.since is None:
             return False
         before = self.totals.files - self.since.added + self.since.removed
-        return self.since.changed + self.since.removed > before * CLIFF
+        return self.since.changed + self.since.removed > before * MASS_CHANGE_FRACTION
 
 
 class Places:
-    """Several places as one."""
+    """Combine several vault sources into a single source of chunks and snapshot roots."""
 
     def __init__(self, places: Sequence[Place]) -> None:
-        self._places = places
+        self._sources = places
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
-        """An encrypted chunk from the first place that has it. `verify`: compare it with its address.
+        """Fetch an encrypted chunk from the first source that has it. If `verify` is set, check it against its address.
 
-        Raises ChunkNotFound, or the error of a place that may have it.
+        Raises ChunkNotFound if no source has it, or the error of a failed source that might have it.
         """
-        failed: DfsError = ChunkNotFound(str(address), "none of the given places has it")
-        for place in self._places:
+        failed: DfsError = ChunkNotFound(str(address), "none of the given vaults has it")
+        for source in self._sources:
             try:
-                return await place.fetch(address, verify=verify)
+                return await source.fetch(address, verify=verify)
             except ChunkNotFound:
                 continue
             except DfsError as error:
@@ -93,10 +94,10 @@ class Places:
         raise failed
 
     async def arrivals(self) -> list[Arrival]:
-        """The earliest arrival of each root, in order."""
+        """Return the earliest arrival of each snapshot root, oldest first."""
         found: dict[Address, Arrival] = {}
-        for place in self._places:
-            for each in await place.arrivals():
+        for source in self._sources:
+            for each in await source.arrivals():
                 before = found.get(each.root)
                 if before is None or 0 < each.arrived_ms < (before.arrived_ms or each.arrived_ms + 1):
                     found[each.root] = each
@@ -104,32 +105,37 @@ class Places:
 
 
 class VaultSnapshots:
-    """The states in some places. Catalogs are unpacked in `folder`, which is temporary."""
+    """Find, unpack and compare the catalog snapshots on some vaults. Catalogs are unpacked in a temporary directory."""
 
     def __init__(self, sheet: RecoverySheet, places: Places, folder: Path) -> None:
-        self._sheet, self._places, self._folder = sheet, places, folder
+        self._sheet, self._sources, self._work_dir = sheet, places, folder
         self._unpacked: OrderedDict[State, Path] = OrderedDict()
-        self.states: list[State] = []  # the oldest first
-        self.later = self.unopened = 0  # roots of a later secret epoch, and those that nothing opens
+        self.states: list[State] = []  # oldest first
+        self.later = self.unopened = 0  # counts of roots from a later secret epoch, and of unreadable roots
 
     async def find_states(self, tell: Callable[[int, int], None] = lambda done, roots: None) -> None:
-        """Find the states. `tell(done, roots)` is called now and then. NotFound: there is none; the text says why."""
-        arrivals = await self._places.arrivals()
-        last, vain = 0, 0
+        """Find all snapshots that the sheet can decrypt, and list them in `snapshots`.
+
+        `progress(done, roots)` is called periodically. Raises NotFound, with the likely reason, if there are none.
+        """
+        arrivals = await self._sources.arrivals()
+        last, failed_searches = 0, 0
         for at in range(0, len(arrivals), ROOTS_AT_ONCE):
             tell(at, len(arrivals))
-            group = arrivals[at : at + ROOTS_AT_ONCE]
-            fetched = await asyncio.gather(*(self._sealed(arrival.root) for arrival in group))
-            for arrival, sealed in zip(group, fetched, strict=True):
+            batch = arrivals[at : at + ROOTS_AT_ONCE]
+            fetched = await asyncio.gather(*(self._fetch_root(arrival.root) for arrival in batch))
+            for arrival, sealed in zip(batch, fetched, strict=True):
                 try:
                     (epoch,) = _EPOCH.unpack_from(sealed)
                     if epoch not in self._sheet.epochs:
                         self.later += 1
                         continue
-                    number = arrival.number or await self._number_of(sealed, last, thorough=vain < VAIN_SEARCHES)
+                    number = arrival.number or await self._number_of(
+                        sealed, last, thorough=failed_searches < FAILED_SEARCHES_MAX
+                    )
                     content = self._open(sealed, number)
                 except (DfsError, struct.error):
-                    self.unopened, vain = self.unopened + 1, vain + 1
+                    self.unopened, failed_searches = self.unopened + 1, failed_searches + 1
                     continue
                 last = number if number < NUMBERS_MAX else last
                 since_ms = arrival.arrived_ms or content.taken_ms
@@ -138,22 +144,22 @@ class VaultSnapshots:
         if not self.states:
             raise NotFound(self._why_none(len(arrivals)))
 
-    async def _sealed(self, root: Address) -> bytes | bytearray:
-        """The encrypted root; empty if it cannot be fetched."""
+    async def _fetch_root(self, root: Address) -> bytes | bytearray:
+        """Fetch an encrypted snapshot root. Return empty bytes if that fails."""
         try:
-            return await self._places.fetch(root)
+            return await self._sources.fetch(root)
         except DfsError:
             return b""
 
     async def _number_of(self, sealed: bytes | bytearray, last: int, *, thorough: bool) -> int:
-        """The number of a root. IntegrityError: it has none of those that were tried."""
+        """Find a root's snapshot number by trial decryption. Raises IntegrityError if no number that was tried fits."""
         for numbers in (range(last + 1, last + NUMBERS_NEAR), range(1, NUMBERS_MAX if thorough else last)):
             found = await asyncio.to_thread(
                 number_of_root, sealed, numbers, secrets=self._sheet.secrets, cluster=self._sheet.cluster
             )
             if found is not None:
                 return found
-        raise IntegrityError("this root is not of this cluster")
+        raise IntegrityError("this snapshot root does not belong to this cluster")
 
     def _open(self, sealed: bytes | bytearray, number: int) -> Root:
         return open_snapshot_root(sealed, secrets=self._sheet.secrets, cluster=self._sheet.cluster, number=number)
@@ -161,29 +167,29 @@ class VaultSnapshots:
     def _why_none(self, roots: int) -> str:
         if self.later:
             return (
-                "this sheet is too old for every state that is there: 'dfs-core rotate' was run after it was printed."
+                "this sheet is too old for all snapshots found: 'dfs-core rotate' was run after it was printed."
                 " Look for a newer sheet"
             )
         if roots:
-            return "this sheet opens nothing here: it belongs to another cluster. Look for the sheet of this one"
+            return "this sheet decrypts no snapshot here: it belongs to another cluster. Look for this cluster's sheet"
         return (
             "there is no catalog snapshot here, and without one no file can be found. Name the other vaults, too, each"
             " with --from"
         )
 
     async def catalog(self, state: State) -> Path:
-        """The catalog of a state. Raises DfsError if it is not complete or not sound."""
+        """Unpack a snapshot's catalog and return its path. Raises DfsError if it is incomplete or invalid."""
         if state in self._unpacked:
             self._unpacked.move_to_end(state)
             return self._unpacked[state]
         while len(self._unpacked) >= CATALOGS_KEPT:
             await asyncio.to_thread(delete_catalog, self._unpacked.popitem(last=False)[1])
-        path = self._folder / f"{state.number}-{state.root.short}.sqlite"
-        root = self._open(await self._places.fetch(state.root), state.number)
+        path = self._work_dir / f"{state.number}-{state.root.short}.sqlite"
+        root = self._open(await self._sources.fetch(state.root), state.number)
         try:
             with await asyncio.to_thread(path.open, "wb") as file:
-                target = _Limited(file, root.size, self._folder)
-                await fetch_snapshot(root, self._places.fetch, target, cluster=self._sheet.cluster)
+                target = _SizeLimitedFile(file, root.size, self._work_dir)
+                await fetch_snapshot(root, self._sources.fetch, target, cluster=self._sheet.cluster)
             await asyncio.to_thread(check_foreign, path)
         except BaseException:
             await asyncio.to_thread(delete_catalog, path)
@@ -192,7 +198,10 @@ class VaultSnapshots:
         return path
 
     async def compare(self, state: State, earlier: State | None) -> Compared:
-        """Count the files of a state, and what changed since an earlier one. Errors as for `catalog`."""
+        """Count the files in snapshot `state`, and the changes since `earlier`.
+
+        Raises DfsError if either catalog is incomplete or invalid.
+        """
         path = await self.catalog(state)
         since = None
         if earlier is not None:
@@ -200,14 +209,16 @@ class VaultSnapshots:
         return Compared(state, await asyncio.to_thread(totals, path), since)
 
     async def overview(self, tell: Callable[[State], None] = lambda state: None) -> list[Compared]:
-        """Some of the states, the oldest first: the newest ones, fewer of the older ones, and both sides of a cliff.
+        """Compare a selection of snapshots, and return them oldest first.
 
-        States whose catalog is not complete are replaced by the one before. `tell` gets each state that is read.
+        The selection has the newest snapshots, fewer of the older ones, and both sides of each mass change. A snapshot
+        with an incomplete catalog is replaced by the previous one. `progress` is called with each snapshot before it is
+        read.
         """
         found: list[Compared] = []
         usable = list(self.states)
         waiting = [usable[at] for at in chosen(len(usable))]
-        for reading in range(READINGS_MAX):
+        for reading in range(CATALOG_READS_MAX):
             if not waiting:
                 break
             state, earlier = waiting.pop(0), found[-1].state if found else None
@@ -219,18 +230,18 @@ class VaultSnapshots:
                 usable.remove(state)
                 waiting[:0] = between[-1:]
                 continue
-            if compared.is_cliff and between and reading < READINGS_MAX // 2:
-                waiting[:0] = [between[len(between) // 2], state]  # look closer at where it happened
+            if compared.is_cliff and between and reading < CATALOG_READS_MAX // 2:
+                waiting[:0] = [between[len(between) // 2], state]  # bisect to find when it happened
             else:
                 found.append(compared)
         return found
 
     async def newest_until(self, moment_ms: int) -> tuple[State, list[str]]:
-        """The newest usable state that was there at this moment, and why later ones are not usable.
+        """Return the newest usable snapshot that existed at `at_ms`, and the reasons why newer ones were skipped.
 
-        NotFound: there is none.
+        Raises NotFound if there is none.
         """
-        passed_over: list[str] = []
+        skipped: list[str] = []
         for state in reversed(self.states):
             if state.since_ms <= moment_ms:
                 try:
@@ -238,36 +249,38 @@ class VaultSnapshots:
                 except StoreFull:
                     raise
                 except DfsError as error:
-                    passed_over.append(f"{state}: {error}")
+                    skipped.append(f"{state}: {error}")
                     continue
-                return state, passed_over
+                return state, skipped
         first = datetime.fromtimestamp(self.states[0].since_ms / 1000)
-        raise NotFound(f"no usable state is so old: the first one is of {first:%Y-%m-%d %H:%M:%S}")
+        raise NotFound(f"no usable snapshot is that old: the oldest one is from {first:%Y-%m-%d %H:%M:%S}")
 
 
 def chosen(count: int) -> list[int]:
-    """Which of `count` states to show: the newest ones, and older ones at growing distances."""
-    if count <= SHOWN:
+    """Return the indexes of the snapshots to show out of `count`: the newest, and older ones at growing intervals."""
+    if count <= OVERVIEW_SNAPSHOTS:
         return list(range(count))
-    ages = {round((count - 1) ** (step / (SHOWN - 1))) for step in range(SHOWN)} | {0}
+    ages = {round((count - 1) ** (step / (OVERVIEW_SNAPSHOTS - 1))) for step in range(OVERVIEW_SNAPSHOTS)} | {0}
     return sorted(count - 1 - age for age in ages)
 
 
-class _Limited:
-    """A file that a forged root cannot fill the disk with."""
+class _SizeLimitedFile:
+    """A file wrapper that limits how much is written, so that a forged snapshot root cannot fill the disk."""
 
-    def __init__(self, file: BinaryIO, size: int, folder: Path) -> None:
-        """StoreFull: the disk has no room for `size` bytes."""
+    def __init__(self, file: BinaryIO, size: int, directory: Path) -> None:
+        """Allow `size` bytes to be written to `file`. Raises StoreFull if the disk has too little free space for
+        them.
+        """
         self._file, self._left = file, size
-        free = shutil.disk_usage(folder).free - SPARE_BYTES
+        free = shutil.disk_usage(directory).free - SPARE_BYTES
         if size > free:
             raise StoreFull(
-                f"the list of files needs {size:,} bytes in {folder.parent}, and {max(0, free):,} can be used: set"
-                " TMPDIR to a folder on a larger disk"
+                f"the list of files needs {size:,} bytes in {directory.parent}, but only {max(0, free):,} are"
+                " available: set TMPDIR to a directory on a larger disk"
             )
 
     def write(self, data: bytes | memoryview) -> int:
         self._left -= len(data)
         if self._left < 0:
-            raise IntegrityError("the snapshot is longer than it says")
+            raise IntegrityError("the snapshot is larger than its declared size")
         return self._file.write(data)

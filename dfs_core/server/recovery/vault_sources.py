@@ -1,4 +1,4 @@
-"""Where the states of the past are read from: a vault's folder or bucket, or vaults that answer."""
+"""Sources from which old snapshots and chunks are read: a vault's data directory, its bucket, or running vaults."""
 
 from __future__ import annotations
 
@@ -19,64 +19,73 @@ from dfs_core.store.vault_reader import BucketPast, VaultReader, open_past
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """The root of a catalog snapshot, and when it came to this place by the place's own clock; 0: it does not say."""
+    """The root of a catalog snapshot, and when it arrived at a vault by that vault's clock (0 if unknown)."""
 
     root: Address
     arrived_ms: int
-    number: int = 0  # 0: it has to be found
+    number: int = 0  # the snapshot number; 0 if it has yet to be found
 
 
 class Place(Protocol):
-    """Chunks that can be read."""
+    """A readable source of a vault's chunks, and of the arrival times of its snapshot roots."""
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray: ...
     async def arrivals(self) -> Sequence[Arrival]: ...
 
 
 class StoredChunks:
-    """What one vault has in its folder or bucket, also what it was ordered to delete."""
+    """Read chunks directly from a vault's data directory or bucket, including those under its deletion hold."""
 
-    def __init__(self, past: VaultReader) -> None:
-        self._past = past
+    def __init__(self, reader: VaultReader) -> None:
+        self._reader = reader
 
     @classmethod
-    def open(cls, place: str | Path, cluster: ClusterId) -> StoredChunks:
-        """Blocks. InvalidInput: this folder or bucket has no chunks of this cluster. Otherwise as `open_past`."""
-        if isinstance(place, Path):
-            check_folder(place, cluster)
-        past = open_past(place)
-        if isinstance(past, BucketPast) and past.cluster not in ("", str(cluster)):
-            raise _of_another(str(place), past.cluster, cluster)
-        return cls(past)
+    def open(cls, location: str | Path, cluster: ClusterId) -> StoredChunks:
+        """Open a vault's data directory or bucket URL. Does blocking I/O.
+
+        Raises InvalidInput if it holds no chunks of `cluster`, and any error of `open_vault_reader`.
+        """
+        if isinstance(location, Path):
+            check_data_dir(location, cluster)
+        reader = open_past(location)
+        if isinstance(reader, BucketPast) and reader.cluster not in ("", str(cluster)):
+            raise _wrong_cluster(str(location), reader.cluster, cluster)
+        return cls(reader)
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes:
-        """ChunkNotFound, ChunkCorrupt, StoreError."""
-        return await asyncio.to_thread(self._past.get, address)
+        """Read one encrypted chunk.
+
+        Raises ChunkNotFound if it is missing, ChunkCorrupt if it is damaged, and StoreError if it cannot be read.
+        """
+        return await asyncio.to_thread(self._reader.get, address)
 
     async def arrivals(self) -> Sequence[Arrival]:
-        """The roots that came to this vault."""
-        found = await asyncio.to_thread(self._past.arrivals)
+        """Return the snapshot roots that this vault has received, with their arrival times."""
+        found = await asyncio.to_thread(self._reader.arrivals)
         return [Arrival(root.address, int(root.wall_s * 1000)) for root in found]
 
 
-def _of_another(place: str, owner: str, cluster: ClusterId) -> InvalidInput:
-    return InvalidInput(f"{place} belongs to cluster {owner}, and this sheet to cluster {cluster}")
+def _wrong_cluster(location: str, owner: str, cluster: ClusterId) -> InvalidInput:
+    return InvalidInput(f"{location} belongs to cluster {owner}, but this sheet to cluster {cluster}")
 
 
-def check_folder(folder: Path, cluster: ClusterId) -> None:
-    """InvalidInput, with what to do, unless this is the data folder of a node of this cluster, with its chunks."""
-    if not os.access(folder, os.R_OK | os.X_OK):
-        raise InvalidInput(f"you may not read {folder}: run this as the user who runs the vault, or with sudo")
+def check_data_dir(directory: Path, cluster: ClusterId) -> None:
+    """Check that `directory` is the readable data directory of a node of `cluster`, and contains its chunks.
+
+    Raises InvalidInput, with advice, if it is not.
+    """
+    if not os.access(directory, os.R_OK | os.X_OK):
+        raise InvalidInput(f"no permission to read {directory}: run this as the user who runs the vault, or with sudo")
     with contextlib.suppress(StoreError):  # a damaged marker does not matter
-        if (owner := marker_of(folder).cluster) != cluster:
-            raise _of_another(str(folder), str(owner), cluster)
-    if (folder / OBJECTS_NAME).exists():
+        if (owner := marker_of(directory).cluster) != cluster:
+            raise _wrong_cluster(str(directory), str(owner), cluster)
+    if (directory / OBJECTS_NAME).exists():
         raise InvalidInput(
-            f"the chunks of this vault are in object storage: give the address that {folder / CONFIG_NAME} names as"
-            " 'chunks', in quotes"
+            "the chunks of this vault are in object storage: pass the URL of the setting 'chunks' in"
+            f" {directory / CONFIG_NAME} instead, in quotes"
         )
-    if not (folder / "chunks").is_dir():
+    if not (directory / "chunks").is_dir():
         raise InvalidInput(
-            f"{folder} is not the data folder of a node: it has no folder 'chunks'. Is its disk mounted? The usual"
-            " folder is .local/share/dfs/node in the home of the user who runs the vault"
+            f"{directory} is not a node's data directory: it has no subdirectory 'chunks'. Is its disk mounted? The"
+            " usual location is .local/share/dfs/node in the home directory of the user who runs the vault"
         )

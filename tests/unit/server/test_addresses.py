@@ -1,4 +1,4 @@
-"""The addresses of a node: what it announces, what it remembers of others, and discovery on the local network."""
+"""Node addresses: what a node announces, the records it keeps of its peers, and discovery on the local network."""
 
 import asyncio
 import socket
@@ -38,7 +38,7 @@ from tests.world import until
 V4, V6 = "0.0.0.0:7420", "[::]:7420"
 
 
-def test_a_node_announces_where_it_was_told_to_listen():
+def test_a_node_announces_its_configured_addresses():
     configured = ("nas.home:7000", "203.0.113.9:7420")
     assert own_addresses(V4, 7420, configured) == configured
     for listen, told in {
@@ -130,7 +130,7 @@ def test_only_a_newer_record_with_a_right_signature_replaces_another(book, found
     assert found[-1] == (OTHER.node_id, ("10.0.0.2:7420",)), "a saved one counts after a start"
 
 
-def test_the_latest_own_record_of_the_latest_start_wins(book):
+def test_the_latest_own_record_of_the_latest_incarnation_wins(book):
     told, own = [], AddressBook([], lambda node, addresses: None)
     for boot, address in ((1, "10.0.0.1:1"), (1, "10.0.0.1:2"), (2, "10.0.0.1:3")):
         own.sign_own(ME, (address,), boot)
@@ -154,7 +154,7 @@ def test_a_peer_gets_the_own_record_first_and_each_other_once(book, found):
     assert len(book.to_share()) == RECORDS_SHARED_MAX, "as many as fit into one message"
 
 
-async def test_an_address_is_told_when_the_network_comes_up_or_changes_and_kept_when_it_is_lost(monkeypatch, book):
+async def test_an_address_is_announced_when_the_network_comes_up_or_changes_and_kept_when_it_is_lost(monkeypatch, book):
     now, told, clock = list[str](), list[tuple[str, ...]](), ManualClock()
 
     def notify(node, message):

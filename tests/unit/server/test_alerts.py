@@ -1,4 +1,4 @@
-"""Who is told what, and when: full nodes that share a book of receivers."""
+"""Which alerts are sent, when, and by which of the full nodes that share the alert book."""
 
 import asyncio
 from types import SimpleNamespace
@@ -27,7 +27,7 @@ async def test_a_full_node_watches_by_itself(own_world, monkeypatch):
     await until(lambda: looked.called)
 
 
-def test_two_books_say_the_same_whichever_comes_first_and_drop_no_receiver_for_many_commands():
+def test_merging_books_is_commutative_and_many_commands_evict_no_receiver():
     hook = Receiver("a1", "webhook", "https://h/…", "https://h/1", changed=1)
     gone = Receiver("a1", "webhook", "https://h/…", changed=2, removed=True)
     sent = [AlertSent(number, bytes([number % 2]) * 32, number, "x") for number in range(1, 80)]
@@ -159,7 +159,7 @@ async def test_one_node_sends_and_another_one_goes_on_where_it_stopped(monkeypat
     assert cluster.sent == [], "it learns what was sent while it was away"
 
 
-async def test_a_wrong_clock_keeps_back_no_message(monkeypatch):
+async def test_a_wrong_clock_suppresses_no_alert(monkeypatch):
     cluster = Cluster(2, monkeypatch)
     second = max(cluster.up)
     cluster.behind_s[second] = 3600
@@ -189,7 +189,7 @@ async def test_a_node_that_restarts_at_that_moment_still_sends_the_message(monke
     assert cluster.sent == [("mail -s dfs me", "LOST: why")]
 
 
-async def test_without_receivers_nothing_is_sent_or_counts_as_told(monkeypatch):
+async def test_without_receivers_nothing_is_sent_or_counts_as_reported(monkeypatch):
     cluster = Cluster(2, monkeypatch)
     cluster.state = "LOST"
     await cluster.let_pass(1000)
@@ -215,37 +215,37 @@ async def test_what_a_receiver_missed_comes_with_the_next_message_also_after_a_r
     assert len(cluster.sent) == 1
 
 
-async def test_a_removed_node_is_not_said_to_be_back(monkeypatch):
+async def test_a_removed_node_is_not_reported_as_back(monkeypatch):
     cluster = Cluster(1, monkeypatch)
     (node,), lost = cluster.up, NodeId(b"\x09" * 32)
     await cluster.ask(node, AddAlert("webhook", "https://h/1"))
     cluster.silent[lost] = 100.0
     await cluster.let_pass(1000)
     ((address, said),) = cluster.sent
-    assert address == "https://h/1" and said.startswith(f"{lost.short} is away → start it")
+    assert address == "https://h/1" and said.startswith(f"{lost.short} is offline → start it")
     cluster.silent.clear()
     cluster.removed.add(lost)
     await cluster.let_pass(1000)
     assert len(cluster.sent) == 1
 
 
-async def test_a_node_that_is_nearly_full_is_told_and_that_it_has_space_again(monkeypatch):
+async def test_the_nearly_full_alert_fires_and_resolves(monkeypatch):
     cluster = Cluster(2, monkeypatch)
     first, second = cluster.up
     await cluster.ask(first, AddAlert("mail", "mail -s dfs me"))
-    for cluster.free, said in ((1, "is nearly full"), (100, "has space again")):
+    for cluster.free, said in ((1, "is nearly full"), (100, "has free space again")):
         await cluster.let_pass(1000)
         assert f"{second.short} {said}" in cluster.sent.pop()[1]
     assert cluster.sent == []
 
 
-async def test_a_folder_that_waits_for_an_answer_is_told_once_whichever_node_its_machine_uses(monkeypatch):
+async def test_a_folder_waiting_for_confirmation_alerts_once_whichever_node_its_machine_uses(monkeypatch):
     cluster = Cluster(3, monkeypatch)
     await cluster.ask(min(cluster.up), AddAlert("webhook", "https://h/1"))
     cluster.waiting = ["laptop"]
     await cluster.let_pass(1000)
     ((_, said),) = cluster.sent
-    assert said.startswith("a synchronised folder on laptop waits for an answer → 'dfs-core folder list'")
+    assert said.startswith("a synced folder on laptop is waiting for confirmation → 'dfs-core folder list'")
     cluster.waiting = []
     await cluster.let_pass(1000)
     assert len(cluster.sent) == 2

@@ -41,7 +41,7 @@ async def test_every_node_shows_the_leaders_count_and_lists_files_with_missing_c
             await own_world.ask(ListItems(limit=limit))
 
 
-async def test_without_a_leader_the_reason_says_what_is_awaited(world):
+async def test_without_a_leader_the_reason_explains_what_is_missing(world):
     consensus = world.node.full.consensus
 
     def seen():
@@ -63,7 +63,7 @@ def report(term, number, state="HEALTHY", *reasons):
     return HealthReport(state=state, reasons=list(reasons), term=term, number=number)
 
 
-def test_a_node_keeps_the_newest_report_and_a_vault_notices_their_end():
+def test_a_node_keeps_the_newest_report_and_a_vault_notices_when_reports_stop():
     clock = ManualClock(now=1000.0)
     board = HealthBoard(context(clock=clock))
     assert (board.seen().age_s, board.seen().state) == (-1.0, "DEGRADED")
@@ -88,7 +88,7 @@ def test_a_node_keeps_the_newest_report_and_a_vault_notices_their_end():
         ("", ["HEALTHY", *["DEGRADED"] * 12, "HEALTHY"], ["warning DEGRADED HEALTHY", "info HEALTHY DEGRADED"]),
     ],
 )
-async def test_watchers_hear_of_changes_only(assumed, states, recorded):
+async def test_watchers_are_notified_of_changes_only(assumed, states, recorded):
     clock = ManualClock(now=1000.0)  # the machine has run for a while
     events, heard, changed = EventBus(clock), [], []
     watcher, board = events.subscribe(), HealthBoard(context(clock=clock, events=events), lambda: assumed)

@@ -1,4 +1,4 @@
-"""Heartbeats: what nodes tell each other, and how a node without a leader learns the members."""
+"""Heartbeats: the reports that nodes exchange, and how a node without a leader gets the member list."""
 
 import asyncio
 from contextlib import asynccontextmanager
@@ -152,7 +152,7 @@ async def test_in_large_clusters_a_silent_peer_is_reported_to_all():
     assert told == [25, 10, 10, 25, 10]
 
 
-async def test_a_new_peer_gets_all_known_addresses_and_a_report_at_once():
+async def test_a_new_peer_gets_all_known_addresses_and_a_report_immediately():
     world = World("full", "full")
     world.book.sign_own(Identity.generate(), ("10.0.0.1:7420",), boot=1)
     async with world.beating(follows_log=True) as heartbeat:
@@ -175,7 +175,7 @@ async def test_a_full_node_without_a_leader_asks_other_full_nodes_for_members():
     assert len(world.asked) == 2
 
 
-async def test_a_vault_takes_over_a_newer_member_list_from_a_full_node():
+async def test_a_vault_accepts_a_newer_member_list_from_a_full_node():
     world = World("vault", "full")
     world.answers[TWO] = known_members(9, 3, [member(ONE, "vault"), member(TWO), member(THREE)])
     async with world.beating(follows_log=False):
@@ -188,7 +188,7 @@ async def test_a_vault_takes_over_a_newer_member_list_from_a_full_node():
 
 
 @pytest.mark.parametrize("damaged", [True, False])
-async def test_failing_answers_to_the_member_question_are_ignored(damaged):
+async def test_failed_member_list_requests_are_ignored(damaged):
     world = World("full", "full")
     nonsense = MembersKnown(8, 3, [msgspec.structs.replace(known_members(1, 3, [member(ONE)]).members[0], role="king")])
     world.answers[ONE] = nonsense if damaged else PeerTimeout(str(ONE), "late")

@@ -1,4 +1,4 @@
-"""The layout of a cluster, its settings, and folders with a number of copies of their own."""
+"""The cluster's layout and settings, and per-folder numbers of copies."""
 
 import os
 
@@ -52,7 +52,7 @@ async def test_a_node_is_drained_and_the_draining_undone(own_world):
         await client.change_layout([MemberChange(vault, state="removed")])
 
 
-async def test_every_node_tells_how_many_chunks_in_use_a_node_holds(own_world):
+async def test_every_node_reports_how_many_referenced_chunks_a_node_holds(own_world):
     """`dfs-core drain` waits for 0, although deleted chunks stay for a day."""
     client, there = own_world.client, await own_world.client_of(await own_world.join("full"))
     await client.store("key", b"x" * 100_000)
@@ -61,7 +61,7 @@ async def test_every_node_tells_how_many_chunks_in_use_a_node_holds(own_world):
         await answer_when(asked.layout, lambda found: all(each.chunks and not each.held_chunks for each in found.nodes))
 
 
-async def test_changes_that_cannot_be_meant_are_refused(world):
+async def test_invalid_layout_changes_are_refused(world):
     client, me = world.client, str(world.node.node_id)
     attic = MemberChange(me, zone="attic")
     for changes in ([attic, attic], [MemberChange("ab" * 32, zone="attic")], [MemberChange("zz")]):
@@ -119,7 +119,7 @@ async def chunks_of(world: World, key: str) -> set[Address]:
     return {Address.parse(chunk.address) for chunk in found.chunks}
 
 
-async def test_a_folder_has_as_many_copies_as_it_wants_also_of_what_is_moved_there(own_world):
+async def test_a_folders_number_of_copies_also_applies_to_files_moved_into_it(own_world):
     """What becomes of copies that are there already: tests/cluster/test_copies.py."""
     world, client = own_world, own_world.client
     for _ in range(2):
@@ -145,7 +145,7 @@ async def test_a_folder_has_as_many_copies_as_it_wants_also_of_what_is_moved_the
     await has("Photos/new", 3)
 
 
-async def test_what_is_below_another_number_counts_for_that(world):
+async def test_files_count_towards_the_nearest_folder_with_its_own_number_of_copies(world):
     await world.put("a/1", "a/b/2", "a/b/c/3", "a/b/c/4", data=b"12345")
     for name, copies in (("a", 2), ("a/b/c", 4), ("a/b/c/4", 1)):
         await world.client.set_copies(world.key(name), copies)

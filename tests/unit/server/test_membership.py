@@ -1,4 +1,4 @@
-"""How a full node invites, admits and removes members. Those that go out and return: tests/cluster/test_members.py."""
+"""How a full node invites, admits and removes members. For nodes marked out, see tests/cluster/test_members.py."""
 
 import asyncio
 from contextlib import nullcontext
@@ -38,7 +38,7 @@ async def test_a_node_removes_neither_itself_nor_unknown_nodes(world):
     asked.assert_awaited()  # the node looks first who is a member now
 
 
-async def test_the_event_of_an_invitation_does_not_contain_its_line(world):
+async def test_the_event_of_an_invitation_does_not_contain_the_invitation(world):
     watcher, admission = world.node.events.subscribe(), world.node.full.admission
     with patch.object(admission, "tick", wraps=admission.tick) as counted:
         made = await world.client.invite("vault", 60.0)
@@ -48,7 +48,7 @@ async def test_the_event_of_an_invitation_does_not_contain_its_line(world):
     assert made.line not in await recorded(watcher, "an invitation for a vault")
 
 
-async def test_no_operator_invites_full_nodes_even_if_nobody_has_checked_its_rights():
+async def test_no_operator_invites_full_nodes_even_without_a_permission_check():
     unused = None
     api = ClusterApi(context(consensus=unused), admission=unused, removal=unused, levels=unused)
     with pytest.raises(NotAllowed):
@@ -99,7 +99,7 @@ def listed(count, *, more=False):
 
 
 async def test_a_voter_that_the_others_need_is_not_removed_even_with_force():
-    with pytest.raises(Refused, match="away") as refused:
+    with pytest.raises(Refused, match="offline") as refused:
         await removal(needed=OTHER).check(OTHER, True)
     assert refused.value.reason == "majority"
 
@@ -111,7 +111,7 @@ async def test_a_voter_that_the_others_need_is_not_removed_even_with_force():
         (listed(0), {"copies": 1}, ""),
         (listed(0), {"stored": False}, ""),
         *(
-            (listed(0), {"others": others}, "only one copy of each file would be left, but 3 are wanted")
+            (listed(0), {"others": others}, "only one copy of each file would be left, but the target is 3")
             for others in (
                 [],
                 [member(THIRD, "vault", "out")],
@@ -183,7 +183,7 @@ async def test_an_invitation_lasts_as_long_as_promised_and_running_time_is_count
     assert invitations.invitation_role(HASH) is None
 
 
-async def test_without_unused_invitations_nothing_is_written_and_a_kill_makes_a_later_one_no_longer(
+async def test_without_unused_invitations_nothing_is_written_and_a_crash_does_not_extend_a_later_one(
     state, invitations, clock, monkeypatch
 ):
     monkeypatch.setattr(state, "pass_time", Mock(side_effect=state.pass_time))

@@ -1,4 +1,4 @@
-"""What operators may do, who ask a real node over TLS with certificates of their own, and keys for object storage."""
+"""Operator permissions, tested against a real node over TLS with each operator's certificate, and S3 access keys."""
 
 import asyncio
 import re
@@ -40,7 +40,7 @@ async def enter(node, client, tmp_path):
         yield admit
 
 
-async def test_each_right_allows_what_it_says_and_no_more(node, client, enter):
+async def test_each_permission_allows_its_requests_and_no_more(node, client, enter):
     reader, storer, manager = [await enter(can, can) for can in ("read", "store", "manage")]
     await storer.store("key", b"first")
     await storer.store("key", b"second")
@@ -62,14 +62,14 @@ async def test_each_right_allows_what_it_says_and_no_more(node, client, enter):
         (manager, lambda who: who.confirm_recovery()),
     ]
     for who, act in forbidden:
-        with pytest.raises((NotAllowed, PeerError), match=r"needs the right to|machine of a full node"):
+        with pytest.raises((NotAllowed, PeerError), match=r"needs permission to|machine of a full node"):
             await act(who)
     await manager.remove("key", purge=True)
     assert not (await reader.page_keys()).entries
 
 
 async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
-    """An S3 endpoint carries them out with all rights: a lifecycle rule deletes versions for good."""
+    """An S3 gateway applies the rules with full permissions: a lifecycle rule permanently deletes versions."""
     storer, manager = await enter("storer", "store"), await enter("manager", "manage")
     entry = "photos/‛folder"
     rules = {"dfs-created": "1", "dfs-versioning": "Enabled", "dfs-document-lifecycle": "<LifecycleConfiguration/>"}
@@ -97,7 +97,7 @@ async def test_only_a_manager_changes_the_rules_of_a_bucket(client, enter):
     ]
     for act in acts:
         await client.store(entry, b"", attributes=rules)
-        with pytest.raises(NotAllowed, match="what is set for a bucket"):
+        with pytest.raises(NotAllowed, match="an S3 bucket's configuration"):
             await act(storer)
         assert (await client.stat(entry)).entry.attributes == rules
         await act(manager)
@@ -122,7 +122,7 @@ async def test_an_operator_takes_one_snapshot_a_minute(client, enter):
     assert (await client.take_snapshot()).snapshots[-1].number == before + 1
 
 
-async def test_an_operator_is_listed_with_its_right_its_inviter_and_when_it_was_seen(node, client, enter):
+async def test_an_operator_is_listed_with_its_permission_its_inviter_and_when_it_was_seen(node, client, enter):
     boss = await enter("boss", "")
     helper = await enter("helper", "read", by=boss)
     await helper.status()
@@ -159,7 +159,7 @@ async def test_all_that_a_removed_operator_created_ends_with_it(node, client, en
         await asyncio.to_thread(join, unused, tmp_path / "late")
 
 
-def test_every_request_of_operators_needs_a_known_right():
+def test_every_request_of_operators_needs_a_known_permission():
     needs = {tag_of(kind): right_for(kind) for kind in ALL_MESSAGES if "operator" in senders_of(kind)}
     assert set(needs.values()) == {"read", "store", "manage"}
     assert {tag for tag, right in needs.items() if right == "store"} == {
@@ -208,7 +208,7 @@ async def test_an_access_key_of_another_service_keeps_its_id_and_its_secret(own_
     assert await client.find_access("minioadmin") == again
 
 
-async def test_a_node_that_cannot_take_over_a_key_leaves_no_other_one(own_world):
+async def test_a_node_that_cannot_import_a_key_leaves_no_other_one(own_world):
     """An older one ignores the id and the secret."""
     client = own_world.client
     own_world.answers[CreateAccess] = await client.create_access("web")

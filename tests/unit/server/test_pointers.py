@@ -1,4 +1,4 @@
-"""The recovery data that every node keeps, and how a vault learns of full nodes that it has never met."""
+"""The snapshot pointers that every node saves, and how a vault is introduced to full nodes that it does not know."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -146,7 +146,7 @@ async def test_only_a_vault_follows_the_members_that_are_introduced_unless_it_kn
         await introduce(4)
 
 
-async def test_a_vault_is_introduced_where_it_is_now_until_it_knows_more_itself(tmp_path, monkeypatch):
+async def test_a_vault_is_introduced_at_its_current_address_until_it_has_a_newer_list(tmp_path, monkeypatch):
     async with LostCluster(tmp_path) as cluster:
         introducer, members = cluster.full.full.recovery.introducer, cluster.full.full.context.members
         peers, vault = cluster.full.full.context.peers, cluster.vault.node_id

@@ -1,4 +1,4 @@
-"""A home router, played by a web server, forwards the port of a node as long as the node runs."""
+"""UPnP port mapping, tested against a web server that simulates a home router."""
 
 import asyncio
 import os
@@ -165,7 +165,7 @@ async def test_the_port_is_forwarded_while_the_node_runs(router, clock, mapping)
 
 
 @pytest.mark.parametrize("answer", ["<NewExternalIPAddress/>", "<Other>1</Other>", "<"])
-async def test_an_odd_answer_of_the_router_does_not_end_the_node(router, mapping, answer):
+async def test_a_malformed_router_response_does_not_stop_the_node(router, mapping, answer):
     assert await mapping.ask()
     router.odd = answer
     assert not await mapping.ask() and mapping.addresses == ()
@@ -174,7 +174,7 @@ async def test_an_odd_answer_of_the_router_does_not_end_the_node(router, mapping
 
 
 @pytest.mark.parametrize("host", ["::", "127.0.0.1", "::1"])
-def test_a_node_that_no_router_reaches_says_so(host):
+def test_a_node_that_no_router_can_reach_reports_it(host):
     with pytest.raises(ConfigError, match=f"not on {host}"):
         check_mapping(host)
 
@@ -191,23 +191,23 @@ async def test_ports_of_other_machines_stay_theirs(router, mapping):
 
 
 @pytest.mark.parametrize("conflict", [718, 729, 501])
-async def test_a_port_that_the_router_uses_itself_is_passed_over(router, mapping, conflict, caplog):
+async def test_a_port_that_the_router_uses_itself_is_skipped(router, mapping, conflict, caplog):
     router.used, router.conflict = frozenset((PORT, PORT + 1)), conflict
     assert await mapping.ask() and mapping.addresses == (f"1.2.3.4:{PORT + 2}",)
     router.forwarded.clear()
     router.used = frozenset(range(PORT, PORT + PORTS_TRIED))
     assert not await mapping.ask()
-    assert ("501" if conflict == 501 else "belong to other machines") in caplog.text
+    assert ("501" if conflict == 501 else "are forwarded to other machines") in caplog.text
 
 
-async def test_a_router_may_forward_ports_for_ever_only(router, mapping):
+async def test_a_router_may_support_only_permanent_mappings(router, mapping):
     router.permanent_only = True
     assert await mapping.ask()
     assert router.forwarded == {PORT: (HERE, PORT, 0)}
 
 
 @pytest.mark.parametrize("outside", ["10.0.0.2", "100.64.3.4", "", "0.0.0.0"])
-async def test_a_router_that_nobody_reaches_either_is_not_announced(router, mapping, outside, caplog):
+async def test_a_router_without_a_public_address_is_not_announced(router, mapping, outside, caplog):
     router.outside = outside
     assert not await mapping.ask() and not await mapping.ask()
     assert mapping.addresses == () and router.forwarded == {}
@@ -226,9 +226,9 @@ async def test_a_router_that_nobody_reaches_either_is_not_announced(router, mapp
         ("", "192.168.1.1"),
     ],
 )
-def test_only_the_machine_that_answered_can_be_the_router(host, sender):
+def test_only_the_machine_that_responded_can_be_the_router(host, sender):
     check_router("http://192.168.1.1:49000/igd.xml", "192.168.1.1")
-    with pytest.raises(OSError, match="no address of a home network"):
+    with pytest.raises(OSError, match="not a home network address"):
         check_router(f"http://{host}:49000/igd.xml", sender)
 
 

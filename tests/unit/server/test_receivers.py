@@ -1,4 +1,4 @@
-"""Alerts have the form that mail servers, ntfy, Slack and Teams document. `tests/process/test_mail.py` tries some."""
+"""Alerts use the formats that mail servers, ntfy, Slack and Teams document. See also `tests/process/test_mail.py`."""
 
 import asyncio
 import json
@@ -57,7 +57,7 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
     assert SECRET not in str(await client.alerts()) + str([hook, topic, mail])
     seen = (tmp_path / "arguments").read_text()
     assert "sh" in seen and SECRET not in seen, "everybody on the machine can read them"
-    for inbox.status, timeout_s, why in ((500, 60.0, "HTTP status 500"), (0, 0.2, "no answer within")):
+    for inbox.status, timeout_s, why in ((500, 60.0, "HTTP status 500"), (0, 0.2, "no response within")):
         monkeypatch.setattr(alert_delivery, "TIMEOUT_S", timeout_s)
         (tried,) = await client.try_alerts(hook.id)
         assert why in tried.error and SECRET not in tried.error
@@ -67,7 +67,7 @@ async def test_each_kind_of_receiver_gets_a_message_and_no_secret_is_shown(clien
         await client.try_alerts(hook.id)
 
 
-async def test_a_text_is_no_order_to_the_mail_command_which_need_not_read_it(tmp_path):
+async def test_the_mail_command_does_not_execute_the_text_and_need_not_read_it(tmp_path):
     """Some kinds of `mail` run what follows `~!` at the beginning of a line."""
     text = "why\n~!touch x\n~"
     assert not await send("mail", f"cat >{tmp_path}/mail", text, is_good=True, cluster="home")
@@ -106,17 +106,17 @@ async def test_an_address_gets_its_mail_through_the_mail_server_of_this_machine(
         assert not await send("mail", "you@example.com", TEXT, is_good=False, cluster="home")
         mail_server.refuses = "550 5.7.1 <you@example.com>: Relay access denied"
         refusal = await send("mail", "you@example.com", TEXT, is_good=False, cluster="home")
-    assert refusal.endswith("refuses it: 550 5.7.1 <…>: Relay access denied")
+    assert refusal.endswith("rejected the message: 550 5.7.1 <…>: Relay access denied")
     mail = message_from_string(mail_server.got, policy=policy.default)
     assert (mail["to"], mail["subject"]) == ("you@example.com", "dfs: LOST: 3 files of Jürgen")
     assert mail.get_content().splitlines() == TEXT.splitlines()
 
 
-async def test_without_a_mail_server_the_mail_has_not_left(monkeypatch):
+async def test_without_a_mail_server_delivery_fails(monkeypatch):
     async with await asyncio.start_server(lambda *_: None, "127.0.0.1", 0) as server:
         place = server.sockets[0].getsockname()
     monkeypatch.setattr(alert_delivery, "SMTP", place)
-    assert "no mail server" in await send("mail", "you@example.com", "x", is_good=True, cluster="home")
+    assert "cannot reach a mail server" in await send("mail", "you@example.com", "x", is_good=True, cluster="home")
 
 
 @pytest.mark.asyncio(loop_scope="module")

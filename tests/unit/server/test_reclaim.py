@@ -1,4 +1,4 @@
-"""Deleting what nobody needs any more, making room on request, and how much room there is."""
+"""Garbage collection, freeing up space on request, and the reported free space."""
 
 import asyncio
 import os
@@ -26,7 +26,7 @@ async def freeable(world: World) -> dict[str, tuple[int, int]]:
     return {each.kind: (each.count, each.bytes // CHUNK) for each in (await world.client.free()).kinds if each.count}
 
 
-async def test_each_kind_brings_what_it_says_and_takes_nothing_else_nor_anything_while_deletion_is_held(own_world):
+async def test_each_kind_frees_its_estimate_and_nothing_else_and_nothing_during_a_gc_pause(own_world):
     client, held = own_world.client, own_world.chunks[own_world.node.node_id].chunks
     shared, last = os.urandom(CHUNK), os.urandom(3 * CHUNK)
     await client.store("film", os.urandom(2 * CHUNK) + shared)
@@ -102,7 +102,7 @@ async def test_one_request_deletes_all_due_chunks_and_a_vault_holds_them(own_wor
     assert (status.held.chunks, status.held.bytes) == (COUNT, BYTES)
 
 
-async def test_a_node_that_is_away_delays_the_end_of_deleting_until_it_is_out(own_world):
+async def test_an_offline_node_keeps_deletions_pending_until_it_is_out(own_world):
     client, vault = own_world.client, await own_world.join()
     await client.set_worker("collect", "pause")
     await client.store("a", os.urandom(COUNT * CHUNK))

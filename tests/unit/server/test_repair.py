@@ -1,4 +1,4 @@
-"""Scrub, repair and verification for clients; what a node does about damaged copies and missing space."""
+"""Client requests to scrub, repair and verify, and how a node handles damaged copies and a full disk."""
 
 import os
 from random import Random
@@ -19,7 +19,7 @@ from ..client.conftest import Watcher
 pytestmark = pytest.mark.usefixtures("hurried")
 
 
-async def test_a_scrub_reads_every_chunk_when_somebody_asks(own_world):
+async def test_a_scrub_reads_every_chunk_on_request(own_world):
     client, watcher = own_world.client, own_world.node.events.subscribe()
     await own_world.put("a", data=os.urandom(2 * CHUNK))
     before = await client.scrub()
@@ -29,7 +29,7 @@ async def test_a_scrub_reads_every_chunk_when_somebody_asks(own_world):
     assert (await answer_when(client.scrub, lambda now: now.tours != before.tours)).last_checked == 2
     await client.set_worker("scrub", "pause")
     with pytest.raises(InvalidInput, match="resume scrub"):
-        await client.start_scrub()  # or `dfs-core scrub --now` would wait for its end for ever
+        await client.start_scrub()  # or `dfs-core scrub --now` would never finish
 
 
 async def test_repair_hurries_every_node_and_names_those_that_are_silent(own_world):
@@ -46,12 +46,12 @@ async def test_repair_hurries_every_node_and_names_those_that_are_silent(own_wor
     assert (started.hurried, started.silent) == ([str(here)], []), "a removed node is not asked"
 
 
-async def test_what_is_set_for_a_worker_is_recorded_and_outlives_a_restart(own_world):
+async def test_worker_settings_are_recorded_and_survive_a_restart(own_world):
     client, watcher = own_world.client, own_world.node.events.subscribe()
     assert (await client.set_worker("scrub", "pause")).paused
-    await recorded(watcher, "is paused")
+    await recorded(watcher, "was paused")
     assert (await client.set_worker("resync", "pause")).paused
-    await recorded(watcher, "is paused")
+    await recorded(watcher, "was paused")
     assert (await client.set_worker("resync", "pace", 3.0)).pace == 3.0
     await recorded(watcher, "pace 3")
     for name, action, error in (("nobody", "pause", NotFound), ("resync", "dance", InvalidInput)):
@@ -67,7 +67,7 @@ async def test_what_is_set_for_a_worker_is_recorded_and_outlives_a_restart(own_w
     assert "dfs-core workers resume resync" in alarm
     watcher = own_world.node.events.subscribe()
     assert not (await client.set_worker("resync", "resume")).paused
-    await recorded(watcher, "continues")
+    await recorded(watcher, "was resumed")
     assert not (await client.status()).alarms
 
 
@@ -143,7 +143,7 @@ async def test_verifying_a_key_checks_every_chunk_of_one_version(world):
     assert (found.chunks, found.good) == (0, 0)
 
 
-async def test_a_damaged_copy_is_set_aside_reported_and_replaced(own_world):
+async def test_a_damaged_copy_is_quarantined_reported_and_replaced(own_world):
     client, vault = own_world.client, await own_world.join()
     here, there = own_world.chunks[own_world.node.node_id], own_world.chunks[vault.node_id]
     await client.store("a", bytes(CHUNK))
@@ -160,7 +160,7 @@ async def test_a_damaged_copy_is_set_aside_reported_and_replaced(own_world):
     assert (status.damaged, status.resync_length) == (1, 0)
 
 
-async def test_copies_for_a_node_that_comes_and_goes_wait_only_while_it_is_there(own_world):
+async def test_copies_for_an_intermittent_node_are_queued_only_while_it_is_online(own_world):
     client, laptop, owed = own_world.client, await own_world.join(), own_world.node.chunk_service.owed
     await client.set_worker("resync", "pause")
 
@@ -194,7 +194,7 @@ async def test_repair_forgets_what_is_deleted_everywhere(own_world):
     assert not owed.length()
 
 
-async def test_missing_space_is_told_until_there_is_enough_again(own_world, monkeypatch):
+async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_world, monkeypatch):
     client, store, looks = own_world.client, own_world.chunks[own_world.node.node_id], list[bool]()
     reserve = [True]
 
@@ -215,13 +215,13 @@ async def test_missing_space_is_told_until_there_is_enough_again(own_world, monk
     assert await after_a_look() == []
     store.set_capacity(0)
     await recorded(watcher, "no space left for chunks")
-    full = "this node has no space for chunks; new chunks go to other nodes"
+    full = "this node has no free space for chunks; new chunks go to other nodes"
     assert await after_a_look() == [full]
     await status_when(client, lambda status: "no room left for chunks on" in " ".join(status.reasons))
     store.set_capacity(MIB)
     assert await after_a_look() == [full], "one deleted chunk does not end it"
     store.set_capacity(GIB)
-    await recorded(watcher, "has space again")
+    await recorded(watcher, "has free space again")
     assert await after_a_look() == []
     reserve[0] = False
     assert "the disk or quota of this node is full of other data" in str(await after_a_look())

@@ -1,4 +1,4 @@
-"""Restoring a full node from the recovery sheet and a vault, and the errors on the way."""
+"""Restoring a full node from the recovery sheet and a vault, and the ways in which that can fail."""
 
 import asyncio
 import time
@@ -49,7 +49,7 @@ async def restored(cluster, name="new", addresses=None, **how):
     return await asyncio.to_thread(restore, cluster.sheet, cluster.folder / name, addresses, **(usual | how))
 
 
-async def test_a_restored_cluster_continues_with_a_new_node_once_somebody_agrees(cluster):
+async def test_a_restored_cluster_continues_with_a_new_node_once_the_user_confirms(cluster):
     lost = str(cluster.full.node_id)
     async with Client.connect(str(cluster.full.ready_line["control"])) as client:
         key = await client.create_access("web", key_id="minioadmin", secret="minio secret")
@@ -75,7 +75,7 @@ async def test_a_restored_cluster_continues_with_a_new_node_once_somebody_agrees
     await until(lambda: cluster.vault.context.members.revision == node.context.members.revision)
 
 
-async def test_what_stands_in_the_way_of_the_newest_snapshot_is_named(cluster, monkeypatch):
+async def test_the_reason_for_skipping_the_newest_snapshot_is_reported(cluster, monkeypatch):
     """A vault is silent, earlier states cannot be listed, and the newest snapshot is nowhere."""
     known, silent = cluster.vault.context.members.known, Identity.from_seed(b"\x07" * 32)
     (vault,) = [each for each in known.members if each.role == "vault"]
@@ -104,7 +104,7 @@ async def test_what_stands_in_the_way_of_the_newest_snapshot_is_named(cluster, m
         await restored(cluster, "again")
 
 
-async def test_nothing_is_restored_beside_a_running_full_node_or_without_a_vault(cluster):
+async def test_nothing_is_restored_with_a_running_full_node_or_without_a_vault(cluster):
     asked = MagicMock()
     answer = await restored(cluster, addresses=[cluster.full_address], agree=asked)
     assert isinstance(answer, ClusterLives)
@@ -119,7 +119,7 @@ async def test_nothing_is_restored_beside_a_running_full_node_or_without_a_vault
         await restored(cluster, "n2")
 
 
-async def test_remaining_nodes_are_known_by_the_sheet_of_their_cluster_only(cluster):
+async def test_surviving_nodes_accept_only_the_sheet_of_their_cluster(cluster):
     port = cluster.vault_address.rpartition(":")[2]
     async with Survivors(cluster.sheet) as survivors:
         await survivors.ask([cluster.vault_address, cluster.vault_address, cluster.full_address])
@@ -143,7 +143,7 @@ async def test_remaining_nodes_are_known_by_the_sheet_of_their_cluster_only(clus
                 await survivors.ask_known([])
 
 
-async def test_roots_of_a_far_vault_are_fetched_together(tmp_path):
+async def test_roots_of_a_high_latency_vault_are_fetched_concurrently(tmp_path):
     roots = [Arrival(Address(bytes([number]) * 32), 0) for number in range(ROOTS_AT_ONCE + 1)]
     under_way, all_asked, told = [], asyncio.Event(), []
 
@@ -166,7 +166,7 @@ async def test_roots_of_a_far_vault_are_fetched_together(tmp_path):
     assert told == [(0, len(roots)), (ROOTS_AT_ONCE, len(roots))]
 
 
-async def test_a_sheet_of_before_a_rotation_opens_nothing_once_the_vaults_know(cluster):
+async def test_an_old_sheet_is_refused_once_the_vaults_know_of_a_rotation(cluster):
     reports, vault = cluster.full.full.context.reports, cluster.vault.node_id
     async with await Client.connect(str(cluster.full.ready_line["control"])) as client:
         await client.rotate_secret()
@@ -176,7 +176,7 @@ async def test_a_sheet_of_before_a_rotation_opens_nothing_once_the_vaults_know(c
         await restored(cluster)
 
 
-async def test_a_full_node_in_foreign_hands_is_ignored_and_removed(cluster):
+async def test_a_compromised_full_node_is_ignored_and_removed(cluster):
     """It answers, and would invite this machine to its own cluster."""
     full, vault, both = cluster.full, cluster.vault, [cluster.full_address, cluster.vault_address]
     made = await restored(cluster, addresses=both, ignores_full_nodes=True)
@@ -275,12 +275,12 @@ async def test_files_that_were_purged_before_the_last_snapshot_come_back(cluster
     assert (made.snapshot.number, made.snapshot.keys, made.snapshot.removed_later) == (2, 6, 5)
     newest = await restored(cluster, "newest", at_ms=int(time.time() * 1000))
     assert (newest.snapshot.number, newest.snapshot.keys) == (last, 1)
-    with pytest.raises(NotFound, match="so old"):
+    with pytest.raises(NotFound, match="no snapshot that old"):
         await restored(cluster, "oldest", at_ms=1)
 
 
 @pytest.mark.usefixtures("hurried")
-async def test_what_is_stored_after_a_restore_to_an_earlier_state_survives_the_next_loss(cluster):
+async def test_what_is_stored_after_a_restore_to_an_earlier_snapshot_survives_the_next_loss(cluster):
     moment = int(time.time() * 1000)
     for number in range(3):  # later states, whose numbers and versions are given out again
         await cluster.full.store("given up", b"%d" % number)

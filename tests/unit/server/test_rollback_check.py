@@ -1,4 +1,4 @@
-"""What a node remembers of its peers: when they started, who has its own identity, and who often goes and returns."""
+"""What a node tracks about its peers: their incarnations, clones of itself, and returns after being marked out."""
 
 import asyncio
 from types import SimpleNamespace
@@ -62,7 +62,7 @@ def bench(state):
     return Bench(state)
 
 
-async def test_known_starts_of_members_survive_a_restart(bench):
+async def test_known_incarnations_of_members_survive_a_restart(bench):
     assert bench.meet(OTHER, 3) == ""
     running = asyncio.create_task(bench.standing.run(bench, bench.clock))
     await bench.clock.sleeping()
@@ -78,7 +78,7 @@ async def test_known_starts_of_members_survive_a_restart(bench):
     running.cancel()
 
 
-async def test_a_full_disk_only_delays_saving_known_starts(bench):
+async def test_a_full_disk_only_delays_saving_known_incarnations(bench):
     """A regression: a killed peer returned while the disk was full."""
     bench.meet(OTHER, 3)
     with patch.object(bench.state, "put", side_effect=StoreFull("no room")):
@@ -91,7 +91,7 @@ async def test_a_full_disk_only_delays_saving_known_starts(bench):
     running.cancel()
 
 
-def test_a_vault_is_checked_by_its_start_number_only_and_a_hello_without_a_nonce_not_at_all(bench):
+def test_a_vault_is_checked_by_its_incarnation_only_and_a_hello_without_a_nonce_not_at_all(bench):
     assert bench.meet(VAULT, 2, term=0, log_end=0) == ""
     bench.report(VAULT, boot=2, applied=77)  # the revision of its member list
     assert bench.meet(VAULT, 3, b"x", term=0, log_end=0) == ""
@@ -120,7 +120,7 @@ def test_links_to_an_outdated_process_of_a_node_are_closed(bench):
     assert bench.standing.met_voters([THIRD.digest, OTHER.digest]) == []
 
 
-def test_reports_contain_the_known_starts_of_the_voters(bench):
+def test_reports_contain_the_known_incarnations_of_the_voters(bench):
     bench.meet(THIRD, 3, b"t")
     bench.meet(VAULT, 3)
     assert bench.standing.met_voters([ME.digest, THIRD.digest]) == [Met(THIRD.digest, 3, b"t")]
@@ -133,7 +133,7 @@ def test_a_node_reports_another_process_with_its_identity(bench, met):
     bench.report(OTHER, met=[met])
     bench.report(OTHER, met=[met])
     (alarm,) = bench.standing.alarms()
-    assert "another process runs on a copy of this folder" in alarm
+    assert "another process runs on a copy of this data directory" in alarm
 
 
 def test_a_refused_node_shows_who_refuses_it_and_why(bench, caplog):
@@ -239,7 +239,7 @@ async def test_surplus_copies_stay_for_some_time_after_a_return_where_there_is_s
     assert world.spares() == frozenset()
 
 
-async def test_a_node_that_often_goes_and_comes_back_has_a_habit():
+async def test_a_node_that_returns_repeatedly_counts_as_often_offline():
     world = World()
     for _ in range(OFTEN):
         assert not world.returns.is_habit(LAPTOP)

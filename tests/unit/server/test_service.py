@@ -121,7 +121,7 @@ def test_without_the_current_secret_a_node_reads_but_does_not_store(folder):
     assert (keyring.lacking, keyring.for_sealing().current) == (None, 2)
 
 
-def test_a_joining_node_that_got_later_epochs_uses_them_at_once(tmp_path):
+def test_a_joining_node_that_got_later_epochs_uses_them_immediately(tmp_path):
     folder = DataFolder.create(tmp_path / "joiner")
     folder.write_secret("secrets", SECRETS_NAME, ClusterSecrets({1: ONE, 2: TWO}, 2).encode())
     keyring = Keyring(folder)

@@ -1,4 +1,4 @@
-"""A vault decides by its own settings, its own marker and its own eyes."""
+"""A vault's deletion hold and alarms depend only on its own settings, its marker file and what it observes."""
 
 import asyncio
 from types import SimpleNamespace
@@ -68,11 +68,11 @@ async def test_an_older_vault_gets_a_hold_by_its_setting_and_then_no_older_progr
 async def test_a_full_node_has_no_hold(tmp_path):
     path = made(tmp_path, PLAIN, "full")
     assert await held_for(path, capacity="1T") is None, "DFS_CAPACITY is still set from its init"
-    with pytest.raises(ConfigError, match="a setting of vaults"):
+    with pytest.raises(ConfigError, match="only for vaults"):
         await held_for(path, hold="30d")
 
 
-async def test_a_damaged_index_is_set_aside_and_begun_anew(tmp_path):
+async def test_a_damaged_index_is_quarantined_and_recreated(tmp_path):
     path = made(tmp_path, HOLDING)
     await held_for(path)
     (path / HELD_NAME).write_bytes(b"damage " * 1000)
@@ -80,7 +80,7 @@ async def test_a_damaged_index_is_set_aside_and_begun_anew(tmp_path):
     assert any(each.name.startswith(HELD_NAME) for each in (path / "quarantine").iterdir())
 
 
-async def test_the_vault_itself_tells_that_much_was_deleted_that_it_is_full_alone_or_hears_nothing_new(tmp_path):
+async def test_the_vault_raises_alarms_for_mass_deletion_a_full_disk_isolation_and_missing_snapshots(tmp_path):
     clock, near, full = ManualClock(), set[NodeId](), NodeId(b"f" * 32)
     peers = SimpleNamespace(alive=lambda: near)
     facts = SimpleNamespace(node=ME, hold_s=-1.0, alarms=[], snapshot=1)
@@ -106,9 +106,9 @@ async def test_the_vault_itself_tells_that_much_was_deleted_that_it_is_full_alon
 
         assert await told() == "" and facts.hold_s == HOLD_S_DEFAULT
         store.index.hold({Address.of(b"snapshots"): SNAPSHOTS_BYTES}, store.up_s)
-        assert await told(1) == "", "replaced snapshots are ordered away all the time"
+        assert await told(1) == "", "superseded snapshots are deleted all the time"
         store.index.hold({Address.of(b"files"): SNAPSHOTS_BYTES}, store.up_s)
-        assert "100% of what this vault has was ordered away" in await told(1)
+        assert "100% of this vault's data was deleted" in await told(1)
         assert await told(DAY_S) == ""
         store.set_capacity(0)
         assert "full" in await told()
