@@ -1,1 +1,1 @@
-"""The replicated log: consensus, members, voters and catalog transfers."""
+"""The replicated Raft log: consensus, cluster membership, voter changes, log compaction and snapshot transfer."""

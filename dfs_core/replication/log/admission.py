@@ -1,4 +1,4 @@
-"""Inviting, admitting and removing members."""
+"""Cluster membership changes: create invitations, admit the nodes that redeem them, and remove members."""
 
 from __future__ import annotations
 
@@ -29,85 +29,91 @@ _log = logging.getLogger(__name__)
 
 
 class TimedInvitations:
-    """The open invitations. They expire by the running time of this node, which is saved while there are any. A node
-    without unused invitations writes nothing.
+    """The open invitations of this node, which expire by the node's running time instead of the wall clock.
 
-    A change of the clock can thus not revive an invitation. All calls except `tick` block and may come from any
-    thread.
+    Setting the clock therefore cannot revive an invitation. The running time is saved periodically, but only while
+    there are unused invitations. The synchronous methods, except `tick` and `mark_used`, do blocking I/O and may be
+    called from any thread.
     """
 
     def __init__(self, state: NodeState, clock: Clock) -> None:
         self._state, self._clock = state, clock
         self._started_at = self._saved_at = self._now = clock.now()
         self._saving = threading.Lock()
-        self._open: frozenset[bytes] | None = None  # as of the last save; None: not known yet
-        self._used: set[bytes] = set()  # the log refuses these, however much time is left
+        self._open: frozenset[bytes] | None = None  # secret hashes as of the last save; None if not known yet
+        self._used: set[bytes] = set()  # the log rejects these, even if they have not expired
 
     def _elapsed(self) -> float:
         return max(0.0, self._now - self._saved_at)
 
     def tick(self) -> None:
-        """Read the clock. Must be called in the event loop, because threads have no loop time."""
+        """Update the cached current time. Call it in the event loop, because other threads cannot read the loop's
+        clock.
+        """
         self._now = self._clock.now()
 
     def issue_invitation(self, secret_hash: bytes, role: str, expires_s: float) -> None:
-        """Open an invitation for `expires_s` seconds of running time."""
+        """Record a new invitation that expires after this node has run for another `expires_s` seconds."""
         with self._saving:
             if not self._needs_time():
-                self._pass_time()  # it was not saved until now, and a kill must not add it to this invitation
+                self._add_running_time()  # save the idle time now, or a crash would extend this invitation by it
             self._state.issue_invitation(secret_hash, role, expires_s, self._elapsed())
             self._open = None
 
     def invitation_role(self, secret_hash: bytes) -> str | None:
-        """The role of an open invitation, or None."""
+        """Return the role that the invitation with this secret grants, or None if it is unknown or expired."""
         return self._state.invitation_role(secret_hash, self._elapsed())
 
     def used(self, secret_hash: bytes) -> None:
-        """This invitation has admitted its member."""
+        """Record that an invitation was redeemed, so that its expiry no longer needs to be tracked."""
         self._used.add(secret_hash)
 
     def _needs_time(self) -> bool:
         return self._open is None or not self._open <= self._used
 
     async def run(self) -> None:
-        """Save the running time while somebody needs it, until cancelled."""
+        """Save the node's running time periodically while there are unused invitations. Runs until cancelled."""
         while True:
             await self._clock.sleep(UPTIME_SAVE_PERIOD_S)
             self.tick()
-            often_s = max(UPTIME_SAVE_PERIOD_S, (self._now - self._started_at) / UPTIME_LOST_PART)
-            if not self._needs_time() or self._elapsed() < often_s:
+            interval_s = max(UPTIME_SAVE_PERIOD_S, (self._now - self._started_at) / UPTIME_LOST_PART)
+            if not self._needs_time() or self._elapsed() < interval_s:
                 continue
             try:
                 await asyncio.to_thread(self._save)
-            except StoreFull as error:  # it is saved later, with the time that passes until then
-                _log.warning("the running time is not saved: %s", error)
+            except StoreFull as error:  # the next save includes this interval
+                _log.warning("cannot save the node's running time: %s", error)
 
     def _save(self) -> None:
         with self._saving:
-            self._pass_time()
+            self._add_running_time()
 
-    def _pass_time(self) -> None:
+    def _add_running_time(self) -> None:
         now = self._now  # `tick` may be called during the write
         self._state.pass_time(max(0.0, now - self._saved_at))
         self._saved_at, self._open = now, self._state.invitations()
 
 
-WITNESS = "witness"  # the role in an invitation for a vault that votes and stores nothing
+WITNESS = "witness"  # the invitation role of a witness: a vault that votes and stores no chunks
 
 
 def _node_role(invited: str) -> Role:
     return "vault" if invited == WITNESS else check_role(invited)
 
 
-class _Issue(NamedTuple):
-    """What a node remembers of an invitation: whom it admits, with which right, and which operator asked for it."""
+class _InvitationTerms(NamedTuple):
+    """The stored terms of an invitation: the role, an operator's permission (`can`), and which operator requested
+    it.
+    """
 
     role: str
     can: str
     asked_by: NodeId | None
 
     def encode(self) -> str:
-        """As one text. Without limits it is the role, as in older releases."""
+        """Return the terms as one string. Without a permission or requester it is just the role, as in older
+        releases.
+        """
         return f"{self.role} {self.can} {self.asked_by or ''}" if self.can or self.asked_by else self.role
 
     @classmethod
@@ -119,9 +125,10 @@ class _Issue(NamedTuple):
 class Admission:
     """Creates invitations, and admits and removes members.
 
-    A joining node sends the invitation's secret over a link to the inviter, whose key it has checked, with a signature
-    that binds its own key to the secret. The log entry that admits it uses up the hash of the secret, so an invitation
-    works once. Removing a member changes no secret: its certificate is no longer listed.
+    A joining node connects to the inviter and verifies its key. It then sends the invitation's secret, with a signature
+    that binds the joiner's own key to that secret. The log entry that admits the node marks the hash of the secret as
+    spent, so an invitation works only once. Removing a member changes no secret; it only takes the member's certificate
+    off the member list.
     """
 
     def __init__(
@@ -135,45 +142,50 @@ class Admission:
         reload: Callable[[], Awaitable[None]],
         levels: Levels,
     ) -> None:
-        """`reload` applies committed changes to this node, so that callers can rely on them."""
+        """`reload` refreshes this node's member list. It is awaited after each change, so that callers see the
+        change.
+        """
         self._levels = levels
         self._cluster, self._consensus, self._catalog = context.cluster, context.consensus, context.catalog
         self._token, self._identity, self._secrets = context.token, identity, secrets
         self._issued, self._addresses, self._reload = issued, addresses, reload
 
     def tick(self) -> None:
-        """Update the time for invitations. Call it in the loop before `invite` or `check` run in a thread."""
+        """Update the time by which invitations expire. Call it in the event loop before `invite` or `check`."""
         self._issued.tick()
 
     def invite(
         self, role: str, expires_s: float, *, addresses: bool = True, can: str = "", asked_by: NodeId | None = None
     ) -> str:
-        """Create an invitation and return its line. It survives restarts. Blocks: call it in a thread.
+        """Create an invitation and return its text. It stays valid across restarts. Does blocking I/O.
 
-        Without `addresses` it is shorter, and the joining node must find this node by multicast. `can`: the right of an
-        operator. `asked_by`: the operator who asked for it; once that one is removed, it is void.
+        If `addresses` is false, the text is shorter, and the joining node must find this node by multicast. `can` is
+        the permission of an invited operator. `asked_by` is the operator that requested the invitation; removing that
+        operator revokes it.
         """
         if not 1 <= expires_s <= INVITATION_EXPIRES_S_MAX:
-            raise InvalidInput(f"an invitation lasts 1 second to {INVITATION_EXPIRES_S_MAX / 86400:.0f} days")
+            raise InvalidInput(
+                f"an invitation must be valid for 1 second to {INVITATION_EXPIRES_S_MAX / 86400:.0f} days"
+            )
         invitation = Invitation(
             addresses=self._addresses() if addresses else (),
             inviter=self._identity.node_id,
             role=_node_role(role),
             secret=self._token(INVITATION_SECRET_BYTES),
         )
-        issued = _Issue(role, "" if can == "manage" else check_right(can) if can else "", asked_by)
+        issued = _InvitationTerms(role, "" if can == "manage" else check_right(can) if can else "", asked_by)
         self._issued.issue_invitation(invitation.secret_hash, issued.encode(), expires_s)
         return invitation.to_line()
 
     def check(self, request: Redeem) -> tuple[MemberRecord, bytes]:
-        """The member that this request would admit, and the hash of its secret. Blocks: call it in a thread.
+        """Validate a join request. Return the member to admit and the hash of the invitation secret. Does blocking I/O.
 
-        NotAllowed: the secret is not one of this node's open invitations, or the signature is wrong. The answer is the
-        same for unknown, expired and foreign secrets.
+        Raises NotAllowed if the secret does not belong to an open invitation of this node, or if the signature is
+        wrong. The error is the same for unknown secrets, expired secrets and secrets that another node issued.
         """
         spent = secret_hash(request.secret)
         text = self._issued.invitation_role(spent)
-        issued = _Issue.decode(text) if text is not None else None
+        issued = _InvitationTerms.decode(text) if text is not None else None
         if issued is None or (issued.asked_by is not None and not self._is_listed(issued.asked_by)):
             raise NotAllowed(advised("this invitation is not valid (any more)", ASK_AGAIN()))
         checked_role = _node_role(issued.role)
@@ -186,7 +198,7 @@ class Admission:
                 role=checked_role,
             )
         except InvalidInput as error:
-            raise NotAllowed(f"the joiner's proof does not hold: {error}") from error
+            raise NotAllowed(f"the joining node's signature for the invitation is invalid: {error}") from error
         assert node == node_id_of_certificate(request.certificate)
         member = Member(
             node=node,
@@ -208,9 +220,11 @@ class Admission:
         return any(each.node == node.digest and each.state != "removed" for each in members_in(self._catalog).members)
 
     async def admit(self, record: MemberRecord, spent: bytes, level: int) -> None:
-        """Commit the new member and apply the change. Idempotent.
+        """Commit the new member to the log and refresh this node's member list. Idempotent.
 
-        `level`: the newest that the new node knows. NotAllowed: the secret was used, or a node is too old.
+        `spent` is the hash of the invitation secret, and `level` is the highest feature level that the new node
+        supports. Raises NotAllowed if the invitation was already used, or if the new node or a member runs too old a
+        release.
         """
         has_presence = record.away_ms > 0 or record.witness
         if has_presence:
@@ -229,7 +243,10 @@ class Admission:
         await self._reload()
 
     def welcome(self, record: MemberRecord) -> Admitted:
-        """The answer to the new member. Reads the catalog: call it in a thread."""
+        """Build the reply to a newly admitted member: the member list and, for a full node, the secrets.
+
+        Does blocking I/O.
+        """
         known = members_in(self._catalog)
         return Admitted(
             cluster=self._cluster.digest,
@@ -244,7 +261,7 @@ class Admission:
         )
 
     async def remove(self, node: NodeId) -> None:
-        """Remove a member for ever. Refused: there is no such member."""
+        """Remove a member from the cluster permanently. Raises Refused if there is no such member."""
         outcome = await self._consensus.propose(SetMember(self._token(16), node.digest, state="removed"))
         if outcome.reason:
             raise Refused(outcome.reason, outcome.text)

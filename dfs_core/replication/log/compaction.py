@@ -1,4 +1,4 @@
-"""Deletes the old entries of a node's log."""
+"""Log compaction: delete old Raft entries once the catalog contains their effects durably."""
 
 from __future__ import annotations
 
@@ -15,14 +15,15 @@ _log = logging.getLogger(__name__)
 
 PERIOD_S = 1.0
 
-STEP_ENTRIES = 512  # in one transaction, so that it delays new entries as little as another save
+STEP_ENTRIES = 512  # deleted per transaction, so that new entries wait no longer than for an ordinary write
 
 
 class LogCompactor:
-    """Truncates this node's log after the catalog has its entries durably, except for the newest ones.
+    """Compacts this node's log: deletes entries that the catalog has applied durably, except the newest `bytes_kept`.
 
-    The log is truncated when it has twice the size of the part to keep. Nodes that were away for fewer entries continue
-    with the log, others need a snapshot. The file is truncated in small steps, between which entries can be saved.
+    Compaction starts when the log has grown to twice that size. A node that lags by less than the retained part catches
+    up from the log; any other needs a snapshot. Entries are deleted in small transactions, so that new entries can be
+    written in between.
     """
 
     def __init__(
@@ -32,17 +33,19 @@ class LogCompactor:
         self._log, self._applier, self._source, self._bytes_kept = log, applier, source, bytes_kept
 
     async def run(self) -> None:
-        """Truncate the log when necessary, for ever."""
+        """Compact the log whenever it has grown too large. Runs until cancelled."""
         while True:
             await self._clock.sleep(PERIOD_S)
             self._source.forget_idle()
             try:
                 await self.step()
-            except StoreError as error:  # most likely a full disk, which truncating would help
-                _log.warning("the log could not be cut off: %s", error)
+            except StoreError as error:  # most likely a full disk, so keep trying: compaction frees space
+                _log.warning("cannot compact the Raft log: %s", error)
 
     async def step(self) -> bool:
-        """Truncate the log if it is long enough and the catalog has the entries. False: nothing was deleted."""
+        """Compact the log if it is too large, up to what the catalog has durably. Return whether entries were
+        deleted.
+        """
         if self._log.size_bytes <= 2 * self._bytes_kept:
             return False
         durable = await asyncio.to_thread(self._applier.make_durable)
@@ -53,5 +56,5 @@ class LogCompactor:
         self._consensus.compact(index)
         while self._log.first_index <= index:
             await asyncio.to_thread(self._log.cut, min(index, self._log.first_index + STEP_ENTRIES))
-        _log.info("the log begins at %d now", index + 1)
+        _log.info("compacted the Raft log; it now starts at index %d", index + 1)
         return True

@@ -1,10 +1,14 @@
-"""The replicated log: proposing commands, applying them, and confirming reads. Connects `model.raft` with network and
-disk.
+"""The Raft driver: connects the state machine in `model.raft` to the network and the disk.
 
-Three tasks work in parallel. The *driver* feeds Raft with time and messages, and sends what may be sent at once. What
-must be on disk first goes to the *writer*, which saves everything that is waiting in one synced transaction, then
-reports it and sends the remaining messages. The *applier* applies committed entries to the catalog. `Proposals` sends
-the commands of this node to the leader. `members` decides who votes, `catalog.apply` what commands do.
+It proposes commands, applies committed entries and serves linearizable reads (ReadIndex). Three tasks run concurrently:
+
+- The *driver* feeds clock ticks and messages to Raft, and sends the messages that do not depend on a disk write.
+- The *writer* saves all pending state and entries in one fsynced transaction, reports this to Raft, and only then sends
+  the messages that depend on it.
+- The *applier* applies committed entries to the catalog.
+
+`Proposals` submits this node's commands to the leader. `voters.py` decides who votes, and `catalog.apply` defines what
+the commands do.
 """
 
 from __future__ import annotations
@@ -81,25 +85,27 @@ from dfs_core.transport.mesh import Mesh
 from dfs_core.util.batcher import Batcher
 
 
-def without_removed(commands: Sequence[bytes], now: Configuration) -> Configuration | None:
-    """The configuration that must be committed before these commands; None: none is needed.
+def without_removed(commands: Sequence[bytes], current: Configuration) -> Configuration | None:
+    """Return the configuration that demotes a voter which `commands` remove, or None if no change is needed.
 
-    Demote a voter before removing it. Removing a member closes its links on each node that has applied the entry. If it
-    could still vote then, two voters could lose each other: the leader is removed, the other one closes the link, and
-    never learns of the new configuration. The leader therefore adds the change of voters just before the removal, and
-    promotes nobody until it is applied. The member follows as a learner until then, so it learns of its removal. Voters
-    change one at a time: of several removed ones, the first. Nobody is left to vote if it is the only voter: then a
-    learner must be promoted first.
+    A voter must be demoted before it is removed from the cluster, because each node closes its links to a member when
+    it applies the removal. Otherwise two voters could lose each other: the leader is removed, the other voter closes
+    the link, and it never learns of the new configuration. The leader therefore appends the configuration change just
+    before the removal, and promotes no learner until the removal is applied. Until then the member is a learner, so it
+    learns of its own removal.
+
+    Voters change one at a time, so if `commands` remove several, only the first is demoted. If that is the only voter,
+    the result has no voters, and the caller must have a learner promoted first.
     """
-    for voter in now.voters:
+    for voter in current.voters:
         if any(_removes(command, voter) for command in commands):
-            stay = [other for other in now.voters if other != voter]
-            return Configuration.of(stay, [*now.learners, voter]) if stay or now.learners else None
+            remaining = [other for other in current.voters if other != voter]
+            return Configuration.of(remaining, [*current.learners, voter]) if remaining or current.learners else None
     return None
 
 
 def _removes(command: bytes, node: bytes) -> bool:
-    if node not in command or b"removed" not in command:  # decoding all of them would take long
+    if node not in command or b"removed" not in command:  # a cheap filter, since decoding every command is slow
         return False
     decoded = decode_command(command)
     return isinstance(decoded, SetMember) and decoded.node == node and decoded.state == "removed"
@@ -108,14 +114,15 @@ def _removes(command: bytes, node: bytes) -> bool:
 _log = logging.getLogger(__name__)
 
 
-TICK_S = 60.0  # log time that one entry can add
-# An idle leader adds entries so that log time advances: every minute at first, then after a quarter of the time since
-# the last command, at last every six hours. So disks can rest, and what depends on log time is a quarter late at most.
-IDLE_PART, TICK_PAUSE_S_MAX = 4, 6 * 3600.0
+TICK_S = 60.0  # the most that one entry can advance log time
+# An idle leader appends entries so that log time advances: every minute at first, then at a quarter of the time since
+# the last command, and at least every six hours. Disks can thus spin down, and a deadline in log time is late by at
+# most a quarter of the idle time.
+IDLE_DIVISOR, TICK_INTERVAL_S_MAX = 4, 6 * 3600.0
 
-LEADER_WAIT_S = 0.3  # then a read without a leader is answered from the local catalog and marked stale
+LEADER_WAIT_S = 0.3  # if no leader responds in this time, a read uses the local catalog and is marked stale
 
-CONFIRMED_AT_ONCE = 2  # groups of reads; with one, two clients that read by turns would wait for each other
+READ_INDEX_CONCURRENCY = 2  # batches of reads in flight; with one, two alternating clients would wait for each other
 
 CATCH_UP_S = 5.0  # how long a read waits until this node has applied the leader's commit index
 
@@ -124,7 +131,7 @@ Result = TypeVar("Result")
 
 
 class Catalog(Protocol):
-    """What is done with committed entries: `Applier`, or nothing on a witness."""
+    """The state machine that committed entries are applied to: `Applier` on a full node, a stub on a witness."""
 
     @property
     def applied_index(self) -> int: ...
@@ -133,7 +140,10 @@ class Catalog(Protocol):
 
 
 class Snapshots(Protocol):
-    """What is done when entries are missing: `SnapshotFetcher`, or less on a witness."""
+    """Fetches and installs a snapshot when this node needs entries that the leader has compacted.
+
+    It is a `SnapshotFetcher` on a full node. A `Witness` implements it too, but needs only the snapshot's log position.
+    """
 
     def want(self, wanted: SnapshotWanted) -> None: ...
     def install(self, place: SnapshotPlace) -> None: ...
@@ -141,7 +151,7 @@ class Snapshots(Protocol):
 
 
 class Consensus:
-    """A node's part in the replicated log."""
+    """This node's Raft instance: proposes commands, replicates and applies the log, and confirms reads."""
 
     def __init__(
         self,
@@ -158,14 +168,15 @@ class Consensus:
         refused: Callable[[], object] = lambda: None,
         seals: Seals | None = None,
     ) -> None:
-        """Call `run` afterwards. `applied` is called in the loop after each durable group of entries, in order.
+        """Load the Raft state from `log`. Nothing happens until `run` is called.
 
-        `refused` is called in a thread whenever the disk is full.
+        `applied` is called in the event loop with the results of each batch of applied entries, in log order.
+        `on_disk_full` is called in a thread whenever a write fails because the disk is full.
         """
         self._seals = seals
         self._node, self._log, self._applier, self._peers = node, log, applier, peers
-        self._clock, self._on_applied, self._snapshots, self._refused = clock, applied, snapshots, refused
-        self._passing = EntryForwarder(node, peers, seals, lambda: self.durable_index)
+        self._clock, self._on_applied, self._snapshots, self._on_disk_full = clock, applied, snapshots, refused
+        self._forwarder = EntryForwarder(node, peers, seals, lambda: self.durable_index)
         loaded = log.load(applied=applier.applied_index)
         self._raft = Raft(
             node.digest,
@@ -176,29 +187,29 @@ class Consensus:
             random=random,
             settings=settings,
             delay_s=lambda other: peers.slow_s(NodeId(other)),
-            chain=self._passing.chain,
+            chain=self._forwarder.chain,
         )
         self._wake, self._written, self._apply_wake = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._to_write: deque[Ready] = deque()
         self._to_apply: deque[Ready] = deque()
-        self._short = InlineRunner()
-        self._saves = False  # the writer works
-        self._installs = 0  # the last Ready that waits for a snapshot to be installed; 0: none does
-        self._handed = 0  # the number of the last Ready that the applier got
+        self._inline = InlineRunner()
+        self._is_writing = False  # the writer task is busy
+        self._installing_until = 0  # the number of the last Ready that waits for a snapshot to be installed, or 0
+        self._queued_until = 0  # the number of the last Ready that was queued for the applier
         self._timer: asyncio.TimerHandle | None = None
-        self._outgoing = RaftOutbox(self._send_now)
-        self._confirms = ReadConfirmer(self._raft, peers, clock)
+        self._outbox = RaftOutbox(self._send_now)
+        self._read_confirmer = ReadConfirmer(self._raft, peers, clock)
         self._progress = asyncio.Condition()
         self._proposals = Proposals(self, peers, clock)
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._read_context = 0
-        self._refused_last = ""
+        self._last_invalid_error = ""
         self.waits_for_room = False  # the disk is full
-        self._confirm_anew()
+        self._reset_read_batcher()
         self._last_entry_at, self._last_entry_term = clock.now(), 0
-        self._busy_at = clock.now()  # when a command was proposed
-        self.removal_index = 0  # the newest entry that may remove a member: nobody is promoted until it is applied
-        self._leaving_until = 0.0  # the only voter is to be removed
+        self._busy_at = clock.now()  # when a command was last appended
+        self.removal_index = 0  # the newest entry that may remove a member; promotions wait until it is applied
+        self._leaving_until = 0.0  # the only voter is being removed, and needs a successor until this time
 
     # -- state
 
@@ -208,7 +219,7 @@ class Consensus:
 
     @property
     def told_term(self) -> int:
-        """As `Raft.told_term`."""
+        """The term to report to a leader that confirms a read, or 0 if this node has lost log entries."""
         return self._raft.told_term
 
     @property
@@ -217,7 +228,7 @@ class Consensus:
 
     @property
     def leader(self) -> NodeId | None:
-        """The leader, as far as this node knows."""
+        """The leader that this node knows of, or None."""
         return NodeId(self._raft.leader) if self._raft.leader else None
 
     @property
@@ -226,17 +237,17 @@ class Consensus:
 
     @property
     def last_index(self) -> int:
-        """The newest entry of this node's log, committed or not."""
+        """The index of the newest entry in this node's log, whether committed or not."""
         return self._raft.last_index
 
     @property
     def durable_index(self) -> int:
-        """The newest entry on disk."""
+        """The index of the newest entry on disk."""
         return self._log.last_index
 
     @property
     def durable_term(self) -> int:
-        """The highest durable term."""
+        """The highest term that is saved on disk."""
         return self._log.term
 
     @property
@@ -249,35 +260,38 @@ class Consensus:
 
     @property
     def needs_successor(self) -> bool:
-        """Whether this leader is to be removed, and another node must be able to vote before."""
+        """Whether this leader is the only voter and is being removed, so that a learner must be promoted first."""
         return self._clock.now() < self._leaving_until
 
     def possible_voters(self) -> set[bytes]:
-        """The voters of the last committed configuration and of all newer ones."""
+        """Return the voters of the last committed configuration and of all newer, uncommitted ones."""
         return self._raft.possible_voters()
 
     def followers(self) -> list[FollowerProgress]:
-        """The progress of each member; only on the leader."""
+        """Return the replication progress of each follower. The list is empty unless this node is the leader."""
         return self._raft.progress()
 
     def awaited_voters(self) -> list[NodeId]:
-        """Voters that must be heard before this node, whose log lost entries, may help to elect a leader."""
+        """Return the voters that must still report their logs before this node may take part in an election.
+
+        The list is empty unless this node may have lost log entries.
+        """
         return [NodeId(voter) for voter in self._raft.awaited]
 
     def missing_voters(self) -> list[str]:
-        """Voters without a live link (hexadecimal ids)."""
-        heard = self._peers.alive() | {self._node}
-        return [voter.hex() for voter in self.configuration.voters if NodeId(voter) not in heard]
+        """Return the hexadecimal ids of the voters that this node cannot reach."""
+        reachable = self._peers.alive() | {self._node}
+        return [voter.hex() for voter in self.configuration.voters if NodeId(voter) not in reachable]
 
     def no_majority(self, detail: str = "") -> NoMajority:
-        """The error for callers that need a majority."""
+        """Build the NoMajority error for a request that cannot be committed, with the unreachable voters and advice."""
         missing = [] if self.majority_alive() else self.missing_voters()
         return NoMajority(missing, detail, lost=True, why=self.why_undecided())
 
     def why_undecided(self) -> str:
-        """Why nothing can be decided here, with advice; empty if there is a leader."""
+        """Return why this node cannot commit changes, with advice for the user, or "" if there is nothing to report."""
         if self.waits_for_room:
-            return advised("the disk of this node is full, so its log cannot grow", FREE_DISK())
+            return advised("the disk of this node is full, so it cannot write to its log", FREE_DISK())
         majority, missing = self.majority_alive(), self.missing_voters()
         if missing and not majority:
             names, they = ", ".join(voter[:12] for voter in missing), it(len(missing))
@@ -286,41 +300,42 @@ class Consensus:
                 " files with a reachable copy can be read"
             )
             if all(will_not_return(self._peers.why_down(NodeId.parse(voter))) for voter in missing):
-                return advised(
-                    f"{fact}. To start {they} again does not help, as 'dfs-core peers' explains", FORCE_NOW()
-                )
+                return advised(f"{fact}. Restarting {they} will not help; 'dfs-core peers' shows why", FORCE_NOW())
             return advised(fact, START(it=they), FORCE(it=they))
         if self.leader is not None:
             return ""
         if why := waits_for(self.awaited_voters()):
             return why
-        if not majority:  # no voter is known: this node has just joined, and the leader has not sent it the log yet
+        if not majority:  # no voter is known: this node has just joined and has not received the log yet
             return ""
         return advised("no leader is known, so nothing can be stored or changed", AWAIT_LEADER())
 
     def majority_alive(self, *, without: NodeId | None = None) -> bool:
-        """Whether a majority of the voters can be reached; `without`: after this one was removed."""
-        there, now = self._peers.alive() | {self._node}, self.configuration
-        voters = [NodeId(voter) for voter in now.voters if without is None or voter != without.digest]
-        if without is not None and not voters:  # another one votes first (`VoterUpkeep`)
-            return any(NodeId(learner) in there for learner in now.learners)
-        return 2 * len(there.intersection(voters)) > len(voters)
+        """Return whether a majority of the voters is reachable, or would be after the removal of node `without`."""
+        reachable, current = self._peers.alive() | {self._node}, self.configuration
+        voters = [NodeId(voter) for voter in current.voters if without is None or voter != without.digest]
+        if without is not None and not voters:  # the only voter: a learner is promoted first (`VoterManager`)
+            return any(NodeId(learner) in reachable for learner in current.learners)
+        return 2 * len(reachable.intersection(voters)) > len(voters)
 
     @property
     def is_far(self) -> bool:
-        """Whether a voter is in another home, perhaps behind a slow line."""
+        """Whether the latency to any voter is high, which suggests another site and possibly a slow network link."""
         return any(self._peers.distance_s(NodeId(voter)) >= FAR_S for voter in self.configuration.voters)
 
     def is_under_way(self, place: Proposed | None) -> bool:
-        """Whether an entry will be applied here later, unless there is a new leader: it must not be proposed again."""
+        """Return whether the entry at `place` belongs to the current term and is not applied here yet.
+
+        Unless the leader changes, such an entry will be applied, so its commands must not be proposed again.
+        """
         return place is not None and place.term == self.term and place.index > self.applied_index
 
-    # -- requests of other nodes
+    # -- requests from other nodes
 
     def receive(self, sender: NodeId, message: RaftMessage, *, has_room: bool = True) -> None:
-        """Process a Raft message of an authenticated node. Invalid ones are logged and ignored.
+        """Process a Raft message from an authenticated node. An invalid message is logged and ignored.
 
-        `has_room`: whether the log may grow.
+        If `has_space` is false, the log must not grow, so any entries in the message are dropped.
         """
         if not has_room:
             message = self._raft.without_entries(message)
@@ -329,45 +344,49 @@ class Consensus:
                 message = self._seals.incoming(sender.digest, message)
             self._raft.receive(sender.digest, message, self._clock.now())
         except (RemoteProtocolError, SealBroken) as error:
-            if str(error) != self._refused_last:  # it is sent again several times a second
-                self._refused_last = str(error)
-                _log.warning("senseless raft message from %s: %s", sender.short, error)
+            if str(error) != self._last_invalid_error:  # the sender retries several times a second
+                self._last_invalid_error = str(error)
+                _log.warning("ignoring an invalid Raft message from %s: %s", sender.short, error)
             return
         self._wake.set()
 
     def receive_passed(self, passed: PassEntries, *, has_room: bool = True) -> None:
-        """Process entries of a leader that came through other members, and pass them on."""
+        """Process a leader's entries that another follower forwarded, and forward them to the next follower, if any."""
         try:
-            message = self._passing.received(passed)
+            message = self._forwarder.received(passed)
         except RemoteProtocolError as error:
-            _log.warning("senseless entries were passed on: %s", error)
+            _log.warning("ignoring invalid forwarded log entries: %s", error)
             return
         self.receive(NodeId(passed.leader), message, has_room=has_room)
 
     def accept(self, request: Propose, sender: NodeId | None = None) -> Proposed:
-        """As the leader, append another node's commands. NotLeader. RemoteProtocolError: they are invalid."""
+        """Append another node's commands to the log as one entry, and return its position.
+
+        Raises NotLeader if this node is not the leader, and RemoteProtocolError if the commands are invalid.
+        """
         if not 0 < len(request.commands) <= ENTRY_COMMANDS_MAX:
-            raise RemoteProtocolError(f"a proposal has 1 to {ENTRY_COMMANDS_MAX} commands")
+            raise RemoteProtocolError(f"a proposal must have 1 to {ENTRY_COMMANDS_MAX} commands")
         for command in request.commands:
             decode_command(command)
-        self._passing.proposer = sender
+        self._forwarder.proposer = sender
         place = self.append(request.commands)
         if sender is not None:
-            self._outgoing.proposed(sender.digest, place.index)
+            self._outbox.proposed(sender.digest, place.index)
         return place
 
     async def answer_read_index(self, asks: NodeId | None = None, term: int = 0) -> CommitIndex:
-        """As the leader, return an index that covers everything acknowledged. NotLeader.
+        """Confirm leadership and return a commit index that covers every acknowledged write (ReadIndex).
 
-        `asks`: another node, which was in `term` then.
+        `requester` is the node that wants to read, or None for this node, and `term` is the term that it reported.
+        Raises NotLeader if this node is not the leader.
         """
         if not self.leads:
             raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
-        index = await self._confirms.read_index(asks, term)
+        index = await self._read_confirmer.read_index(asks, term)
         if index is None:
             index = await self._confirmed_by_round()
         if asks is not None:
-            self._outgoing.release(asks.digest)
+            self._outbox.release(asks.digest)
         return CommitIndex(index)
 
     async def _confirmed_by_round(self) -> int:
@@ -383,7 +402,10 @@ class Consensus:
             self._reads.pop(context, None)
 
     def answer_log_place(self, witness: NodeId, full: AbstractSet[bytes]) -> LogPlace:
-        """As the leader, tell `witness` which entries every voter among `full` has. NotLeader."""
+        """Return the newest committed log position that every voter in `full` has on disk.
+
+        `witness` may compact its log up to that position. Raises NotLeader if this node is not the leader.
+        """
         if not self.leads:
             raise NotLeader(self._raft.leader.hex() if self._raft.leader else "")
         place, committed = shared_place(self._raft, full, witness.digest), committed_here(self._raft)
@@ -393,31 +415,43 @@ class Consensus:
         return LogPlace(place.index, place.term, voters, learners, place.configuration_index, committed)
 
     def change_configuration(self, configuration: Configuration) -> None:
-        """As the leader, propose new voters. NotLeader. Refused: the last change is not committed yet."""
+        """Propose a new set of voters and learners.
+
+        Raises NotLeader if this node is not the leader, and Refused if the previous change is not committed yet.
+        """
         self._raft.change_configuration(configuration, self._clock.now())
         self._wake.set()
 
     def compact(self, index: int) -> None:
-        """Forget the log up to `index`, which is durable in the catalog. The caller deletes it on disk."""
+        """Drop the entries up to `index` from Raft's view of the log.
+
+        The catalog must have applied them durably. The caller then deletes them from disk.
+        """
         self._raft.compact(index)
 
     def learn_committed(self, index: int, term: int) -> None:
-        """A full node needs the catalog from `index` on, since it has lost its own. It may be the only voter."""
+        """Mark the entry at `index` as committed if it has this `term`, because another node has applied it.
+
+        A full node that lost its catalog reveals this when it requests a snapshot. It may be the only voter, so there
+        may be no leader to report the commit.
+        """
         self._raft.learn_committed(index, term)
         self._wake.set()
 
     def take_snapshot(self, place: SnapshotPlace) -> bool:
-        """A complete snapshot was received. False: it is obsolete. True: the writer will install it."""
+        """Offer a completely downloaded snapshot to Raft. Return True if it will be installed, False if it is
+        obsolete.
+        """
         taken = self._raft.install_snapshot(place, self._clock.now())
         self._wake.set()
         return taken
 
     def transfer_leadership(self, to: NodeId) -> None:
-        """As the leader, ask `to` to take over before this node stops."""
+        """Start a leadership transfer from this node to voter `to`."""
         self._raft.transfer_leadership(to.digest, self._clock.now())
         self._wake.set()
 
-    # -- requests of this node
+    # -- requests from this node
 
     async def propose(
         self,
@@ -427,46 +461,55 @@ class Consensus:
         before: Sequence[AnyCommand] = (),
         behind: Sequence[AnyCommand] = (),
     ) -> Outcome:
-        """Commit `command` and wait until it is applied on this node, at most once.
+        """Commit `command`, wait until this node has applied it, and return its outcome. It is applied at most once.
 
-        `before` and `behind`: commands in the same entry, applied with it or not at all. NoMajority: it was not
-        submitted and never will be. OutcomeUnknown: it may be applied later; `settle` tells. The same holds after a
-        cancellation.
+        The commands in `before` and `after` go into the same log entry, so they are applied with it or not at all.
+        Raises NoMajority if the command was not submitted and never will be. Raises OutcomeUnknown if it may still be
+        applied, as it also may after a cancellation; `settle` then determines the outcome.
         """
         return (await self._proposals.propose([command], timeout_s=timeout_s, before=before, behind=behind))[0]
 
     async def propose_all(self, commands: Sequence[AnyCommand]) -> list[Outcome]:
-        """As `propose`, for several commands. Returns the outcome of each."""
+        """Commit several commands and return their outcomes in order. Raises the same errors as `propose`."""
         return await self._proposals.propose(commands, timeout_s=COMMIT_TIMEOUT_S)
 
     async def settle(self, target: bytes, command_id: bytes, *, timeout_s: float = COMMIT_TIMEOUT_S) -> Outcome:
-        """The final outcome of command `target`. The reason 'void' means that it will never be applied."""
+        """Return the final outcome of the command with id `target`, and cancel that command if it is not applied yet.
+
+        The outcome's reason is 'void' if the command was not applied and never will be.
+        """
         return await self.propose(Settle(command_id, target), timeout_s=timeout_s)
 
     async def catch_up(self, *, leader_wait_s: float = LEADER_WAIT_S) -> bool:
-        """Apply everything acknowledged before this call. False: there is no leader, so reads may be stale."""
+        """Wait until this node has applied every write that was acknowledged before the call.
+
+        Returns False if no leader responds or this node does not catch up in time; local reads may then be stale.
+        """
         deadline = self._clock.now() + CATCH_UP_S
-        given_up = self._clock.now() + leader_wait_s
+        leader_deadline = self._clock.now() + leader_wait_s
         while True:
-            with suppress(DfsError, TimeoutError):  # without an answer, this node does not know the index
+            with suppress(DfsError, TimeoutError):  # no read index yet: retry until the deadline
                 async with asyncio.timeout(max(leader_wait_s, 0.05)):
-                    index = await self._confirming.ask(None)
+                    index = await self._read_batcher.ask(None)
                 break
-            if self._clock.now() >= given_up:
+            if self._clock.now() >= leader_deadline:
                 return False
             await self._clock.sleep(0.02)
         while self.applied_index < index:
             if self._clock.now() >= deadline:
                 return False
-            await self._applied_changes(deadline)
+            await self._wait_for_apply(deadline)
         return True
 
-    def _confirm_anew(self) -> None:
-        """Reads that come from now on do not wait for what the last leader was asked."""
-        self._confirming: Batcher[None, int] = Batcher(self._confirm, at_once=CONFIRMED_AT_ONCE)
+    def _reset_read_batcher(self) -> None:
+        """Start a new batcher for reads, so that new reads do not wait for requests to the previous leader."""
+        self._read_batcher: Batcher[None, int] = Batcher(self._fetch_read_index, at_once=READ_INDEX_CONCURRENCY)
 
-    async def _confirm(self, reads: Sequence[None]) -> Sequence[int]:
-        """The index that all these reads must see, from the leader. NotLeader, PeerError: there is none."""
+    async def _fetch_read_index(self, reads: Sequence[None]) -> Sequence[int]:
+        """Get one read index from the leader for a whole batch of reads, and return it once per read.
+
+        Raises NotLeader if there is no leader, and PeerError if the leader does not respond.
+        """
         if self.leads:
             index = (await self.answer_read_index()).index
         elif (leader := self.leader) is None:
@@ -478,8 +521,8 @@ class Consensus:
             index = answer.index
         return [index] * len(reads)
 
-    async def _applied_changes(self, deadline: float) -> None:
-        """Wait until more is applied, or until the deadline."""
+    async def _wait_for_apply(self, deadline: float) -> None:
+        """Wait until more entries have been applied, or until `deadline`."""
         async with self._progress:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(0.0, deadline - self._clock.now())):
@@ -488,35 +531,38 @@ class Consensus:
     # -- tasks
 
     async def run(self) -> None:
-        """Run all tasks until cancelled. An error of the disk or the catalog ends the node; a full disk only
-        delays it.
+        """Run the Raft tasks until cancelled.
+
+        A disk or catalog error propagates and stops the node. A full disk only delays the tasks.
         """
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._drive(), name="raft-drive")
                 group.create_task(self._write(), name="raft-write")
                 group.create_task(self._apply(), name="raft-apply")
-                group.create_task(self._passing.run(), name="raft-pass")
+                group.create_task(self._forwarder.run(), name="raft-pass")
                 group.create_task(self._proposals.run(), name="raft-submit")
                 for _ in range(FURTHER_SUBMITTERS):
                     group.create_task(self._proposals.run(further=True), name="raft-submit-far")
         finally:
-            self._outgoing.forget()
+            self._outbox.forget()
 
     async def _drive(self) -> None:
         while True:
             now = self._clock.now()
             self._raft.tick(now)
             if self.leads and self._last_entry_term == self.term:
-                with suppress(NotLeader):  # it hands over the leadership
-                    self._pass_time(now, min(max(TICK_S, (now - self._busy_at) / IDLE_PART), TICK_PAUSE_S_MAX))
+                with suppress(NotLeader):  # a leadership transfer is in progress
+                    self._advance_log_time(
+                        now, min(max(TICK_S, (now - self._busy_at) / IDLE_DIVISOR), TICK_INTERVAL_S_MAX)
+                    )
             while ready := self._raft.ready():
                 self._send(ready.messages_now)
                 for context in ready.reads_failed:
                     self._fail_read(context)
                 if ready.leadership is not None:
-                    self._outgoing.forget()
-                    self._confirm_anew()
+                    self._outbox.forget()
+                    self._reset_read_batcher()
                     self._proposals.leadership_moved()
                     if ready.leadership.role is Role.LEADER:
                         self._last_entry_at, self._last_entry_term = now, 0
@@ -524,30 +570,33 @@ class Consensus:
                 if ready.snapshot_wanted is not None:
                     self._snapshots.want(ready.snapshot_wanted)
                 self._confirm_reads(ready)
-                if ready.snapshot is not None or self._installs:
-                    self._installs = ready.number
-                if not self._installs:  # committed entries are on disk: they need not wait for later ones
-                    self._hand_to_applier(ready)
-                if ready.must_persist or ready.snapshot is not None or self._saves or self._to_write:
+                if ready.snapshot is not None or self._installing_until:
+                    self._installing_until = ready.number
+                if not self._installing_until:  # committed entries are durable, so they need not wait for later writes
+                    self._queue_for_applier(ready)
+                if ready.must_persist or ready.snapshot is not None or self._is_writing or self._to_write:
                     self._to_write.append(ready)
                     self._written.set()
                 else:
-                    self._pass_on([ready])
+                    self._after_persist([ready])
             self._wake.clear()
             self._wake_at(self._raft.next_deadline())
             await self._wake.wait()
 
     def _wake_at(self, due: float) -> None:
-        """Wake the driver at `due` at the latest. Most deadlines move before they pass, so an earlier timer stays."""
+        """Make sure that the driver task wakes up no later than `due`.
+
+        An earlier timer is left in place, because most deadlines are postponed before they expire.
+        """
         loop = asyncio.get_running_loop()
         at = loop.time() + max(0.0, due - self._clock.now())
         if self._timer is not None:
             if self._timer.when() <= at:
                 return
             self._timer.cancel()
-        self._timer = loop.call_at(at, self._time_is_up)
+        self._timer = loop.call_at(at, self._on_timer)
 
-    def _time_is_up(self) -> None:
+    def _on_timer(self) -> None:
         self._timer = None
         self._wake.set()
 
@@ -555,52 +604,58 @@ class Consensus:
         while True:
             await self._written.wait()
             self._written.clear()
-            self._saves = True
+            self._is_writing = True
             while self._to_write:
                 await self._write_waiting()
-            self._saves = False
+            self._is_writing = False
 
     async def _write_waiting(self) -> None:
-        """Apart from the loop, which would keep the last entries in memory while it waits."""
+        """Write all queued Raft output to disk, then send the messages that depend on it.
+
+        This is a separate method so that the loop in `_write` does not keep the last entries in memory while idle.
+        """
         batch = list(self._to_write)
         self._to_write.clear()
         if any(ready.must_persist for ready in batch):
-            for step in self._saving(batch):
-                await self._once_there_is_room(step)
+            for step in self._write_steps(batch):
+                await self._retry_while_disk_full(step)
         if any(ready.snapshot for ready in batch):
             self._snapshots.installed()
             async with self._progress:
                 self._progress.notify_all()
-        self._pass_on(batch)
+        self._after_persist(batch)
         self._wake.set()
 
-    def _pass_on(self, batch: Sequence[Ready]) -> None:
-        """These are on disk, as far as they must be."""
+    def _after_persist(self, batch: Sequence[Ready]) -> None:
+        """Report to Raft that `batch` is persisted, and send the messages that had to wait for that."""
         now = self._clock.now()
         for ready in batch:
             self._raft.persisted(ready, now)
             self._send(ready.messages_after)
-            if self._installs:
-                self._hand_to_applier(ready)
-                if ready.number == self._installs:
-                    self._installs = 0
-        self._passing.written()
+            if self._installing_until:
+                self._queue_for_applier(ready)
+                if ready.number == self._installing_until:
+                    self._installing_until = 0
+        self._forwarder.written()
 
-    def _hand_to_applier(self, ready: Ready) -> None:
-        if ready.number > self._handed and (ready.committed or ready.fetch):
-            self._handed = ready.number
+    def _queue_for_applier(self, ready: Ready) -> None:
+        if ready.number > self._queued_until and (ready.committed or ready.fetch):
+            self._queued_until = ready.number
             self._to_apply.append(ready)
             self._apply_wake.set()
 
     def _confirm_reads(self, ready: Ready) -> None:
-        """Who asked waits until the entry is applied."""
+        """Pass each confirmed read its read index. The reader itself then waits until that index is applied."""
         for read in ready.reads:
             future = self._reads.get(read.context)
             if future is not None and not future.done():
                 future.set_result(read.index)
 
-    async def _once_there_is_room(self, work: Callable[[], Result]) -> Result:
-        """Repeat `work` until the disk has space. Meanwhile this node neither answers nor leads."""
+    async def _retry_while_disk_full(self, work: Callable[[], Result]) -> Result:
+        """Run `work` in a thread, and retry for as long as the disk is full.
+
+        In the meantime this node acknowledges no new entries, and tries to transfer leadership if it is the leader.
+        """
         while True:
             try:
                 done = await asyncio.to_thread(work)
@@ -608,19 +663,20 @@ class Consensus:
                 return done
             except StoreFull as error:
                 self.waits_for_room = True
-                _log.warning("the log waits for room: %s", error)
+                _log.warning("the Raft log is waiting for free disk space: %s", error)
                 with suppress(StoreError):  # the next attempt reports the error
-                    await asyncio.to_thread(self._refused)
+                    await asyncio.to_thread(self._on_disk_full)
             if self.leads:
-                with suppress(DfsError):  # there is no other candidate
+                with suppress(DfsError):  # there is no other voter to transfer to
                     self._raft.transfer_leadership(None, self._clock.now())
                     self._wake.set()
             await self._clock.sleep(FULL_WAIT_S)
 
-    def _saving(self, batch: list[Ready]) -> list[Callable[[], None]]:
-        """Group steps into synced transactions, each repeated until it succeeds. Later entries replace earlier ones.
+    def _write_steps(self, batch: list[Ready]) -> list[Callable[[], None]]:
+        """Return the disk writes that persist `batch`, merged into as few transactions as possible.
 
-        A snapshot ends a group, since later entries belong to the new log.
+        The caller retries each write until it succeeds. A later entry replaces an earlier one with the same index. A
+        snapshot ends a transaction, because the entries after it belong to the new log.
         """
         steps: list[Callable[[], None]] = []
         hard_state = None
@@ -648,7 +704,10 @@ class Consensus:
                 await self._apply_waiting()
 
     async def _apply_waiting(self) -> None:
-        """Apart from the loop, as `_write_waiting`."""
+        """Apply all queued committed entries, and read the older entries that Raft needs for lagging followers.
+
+        This is a separate method so that the loop in `_apply` does not keep the last entries in memory while idle.
+        """
         batch = list(self._to_apply)
         self._to_apply.clear()
         entries = [entry for ready in batch for entry in ready.committed]
@@ -666,33 +725,37 @@ class Consensus:
 
     async def _apply_now(self, entries: Sequence[LogEntry]) -> list[Applied]:
         work = partial(self._applier.apply, entries)
-        if self._short.may_run and self._applier.is_short(entries):
-            with suppress(StoreFull):  # then a thread waits for room
-                return self._short.run_here(work)
-        return await self._once_there_is_room(work)
+        if self._inline.may_run and self._applier.is_short(entries):
+            with suppress(StoreFull):  # fall through to the thread, which waits for free space
+                return self._inline.run_here(work)
+        return await self._retry_while_disk_full(work)
 
     def append(self, commands: list[bytes]) -> Proposed:
-        """As the leader, append these encoded commands as one entry with the elapsed log time. NotLeader."""
-        if (stay := without_removed(commands, self.configuration)) is not None:
-            if not stay.voters:
+        """Append the encoded `commands` as one entry, along with the log time that has elapsed, and return its
+        position.
+
+        Raises NotLeader if this node is not the leader, or if the caller must retry after a configuration change.
+        """
+        if (demotion := without_removed(commands, self.configuration)) is not None:
+            if not demotion.voters:
                 self._leaving_until = self._clock.now() + COMMIT_TIMEOUT_S
-                raise NotLeader(self._node.digest.hex())  # `VoterUpkeep` promotes another one, so try again soon
+                raise NotLeader(self._node.digest.hex())  # retry soon: `VoterManager` promotes a successor
             try:
-                self.change_configuration(stay)
-            except Refused:  # the last change of voters is not committed yet: try again soon
+                self.change_configuration(demotion)
+            except Refused:  # the previous configuration change is not committed yet: retry soon
                 raise NotLeader(self._node.digest.hex()) from None
         now = self._busy_at = self._clock.now()
         if self._last_entry_term != self.term:
             self._last_entry_at, self._last_entry_term = now, self.term
-        self._pass_time(now, TICK_S)
+        self._advance_log_time(now, TICK_S)
         index = self._raft.propose(encode_batch(int((now - self._last_entry_at) * 1000), commands), now)
         self._last_entry_at = now
-        self.removal_index = self.removal_index if stay is None else index
+        self.removal_index = self.removal_index if demotion is None else index
         self._wake.set()
         return Proposed(self.term, index)
 
-    def _pass_time(self, now: float, pause_s: float) -> None:
-        """If the last entry is `pause_s` old, let log time catch up, a minute with each entry."""
+    def _advance_log_time(self, now: float, pause_s: float) -> None:
+        """Append Tick entries, one per elapsed minute, if the last entry is at least `pause_s` seconds old."""
         if now - self._last_entry_at >= pause_s:
             while now - self._last_entry_at >= TICK_S:
                 self._raft.propose(encode_batch(int(TICK_S * 1000), [encode_command(Tick(b"\0" * 16))]), now)
@@ -705,14 +768,14 @@ class Consensus:
             future.set_exception(NotLeader(self._raft.leader.hex() if self._raft.leader else ""))
 
     def _send(self, messages: Sequence[Envelope]) -> None:
-        for addressed in messages:
-            if addressed.then is not None:
-                assert isinstance(addressed.message, AppendEntries)
-                self._passing.send((addressed.to, *addressed.then), addressed.message)
-        self._outgoing.send([addressed for addressed in messages if addressed.then is None])
+        for envelope in messages:
+            if envelope.then is not None:
+                assert isinstance(envelope.message, AppendEntries)
+                self._forwarder.send((envelope.to, *envelope.then), envelope.message)
+        self._outbox.send([envelope for envelope in messages if envelope.then is None])
 
-    def _send_now(self, addressed: Envelope) -> None:
-        message = addressed.message
+    def _send_now(self, envelope: Envelope) -> None:
+        message = envelope.message
         if self._seals is not None:
-            message = self._seals.outgoing(addressed.to, message)
-        self._peers.notify(NodeId(addressed.to), message)
+            message = self._seals.outgoing(envelope.to, message)
+        self._peers.notify(NodeId(envelope.to), message)

@@ -1,4 +1,4 @@
-"""What most parts of a node use. There is one object for each node, which its parts get as `context`."""
+"""The services that most components of a node depend on, bundled into one `context` object per node."""
 
 from __future__ import annotations
 
@@ -17,21 +17,21 @@ from dfs_core.transport.mesh import Mesh
 
 @dataclass(frozen=True, kw_only=True)
 class NodeContext:
-    """Of every node, also of a vault."""
+    """The shared services that every node has, including a vault."""
 
     node: NodeId
     cluster: ClusterId
     clock: Clock
-    token: Callable[[int], bytes]  # returns so many random bytes
+    token: Callable[[int], bytes]  # returns that many random bytes
     events: EventBus
     members: MemberList
     peers: Mesh
-    reports: Mapping[NodeId, NodeReport]  # the newest of each peer
+    reports: Mapping[NodeId, NodeReport]  # the latest report from each peer
 
 
 @dataclass(frozen=True, kw_only=True)
 class FullContext(NodeContext):
-    """Of a full node, which follows the log."""
+    """The shared services of a full node, which also has the Raft log and the catalog."""
 
     consensus: Consensus
     catalog: CatalogReader

@@ -1,4 +1,7 @@
-"""The level of the cluster: which entries all members understand (`model/layout.py`)."""
+"""The cluster's feature level, which determines the kinds of log entries that every member understands.
+
+The levels are defined in `model/layout.py`.
+"""
 
 from __future__ import annotations
 
@@ -11,33 +14,33 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import LEVEL, Layout, members_below
 from dfs_core.replication.log.context import FullContext
 
-PATIENCE_S = 3.0  # time for members that have just started, which report once a second
+REPORT_WAIT_S = 3.0  # for members that have just started; they report once a second
 
-LOOK_S = 0.2
+POLL_S = 0.2
 
 
 class Levels:
-    """The level of the cluster, and those that its members know."""
+    """Reads and raises the cluster's feature level, and tracks which level each member supports."""
 
     def __init__(self, context: FullContext) -> None:
         self._context = context
-        self._reached = 0
+        self._known_level = 0
 
     async def read(self) -> tuple[Layout, int]:
-        """The layout and the cluster's level."""
+        """Return the layout and the cluster's feature level from the catalog."""
         catalog = self._context.catalog
         return await asyncio.to_thread(lambda: (catalog.layout(), catalog.level()))
 
     def of_members(self) -> dict[NodeId, int]:
-        """The newest level that each member knows, of those that have reported."""
+        """Return the highest feature level that each member supports. Members that have not reported are omitted."""
         return {node: report.level for node, report in self._context.reports.items()} | {self._context.node: LEVEL}
 
     def raising(self, layout: Layout, level: int) -> RaiseLevel:
-        """The command that raises the cluster's level."""
+        """Return the log command that raises the cluster's feature level to `level`."""
         return RaiseLevel(self._context.token(16), level, layout.revision)
 
     def missing(self, layout: Layout, level: int) -> str:
-        """Why the cluster cannot have this level yet, with advice; empty if it can."""
+        """Return why the feature level cannot be raised to `level` yet, with advice for the user, or "" if it can."""
         levels = self.of_members()
         behind = members_below(layout, level, levels)
         if not behind:
@@ -45,24 +48,25 @@ class Levels:
         older = [node for node in behind if node in levels]
         names, they = ", ".join(node.short for node in older or behind), it(len(older or behind))
         if older:
-            return advised(f"an older dfs, which does not know this, runs on {names}", UPGRADE(it=they))
-        return advised(f"nobody knows yet which dfs runs on {names}", START(it=they))
+            return advised(f"an older dfs, which lacks this feature, runs on {names}", UPGRADE(it=they))
+        return advised(f"the dfs release on {names} is not known yet", START(it=they))
 
     async def reach(self, level: int) -> None:
-        """Wait until the cluster has `level`, which a request needs.
+        """Make sure that the cluster's feature level is at least `level`, raising it if every member supports that.
 
-        Refused: a member runs an older dfs, or has not reported. NoMajority, OutcomeUnknown: as for any command.
+        Raises Refused if a member runs an older release or has not reported its level. Raises NoMajority or
+        OutcomeUnknown if the change cannot be committed.
         """
         clock = self._context.clock
-        deadline = clock.now() + PATIENCE_S
-        while self._reached < level:
-            layout, self._reached = await self.read()
-            if self._reached >= level:
+        deadline = clock.now() + REPORT_WAIT_S
+        while self._known_level < level:
+            layout, self._known_level = await self.read()
+            if self._known_level >= level:
                 return
             levels, why = self.of_members(), self.missing(layout, level)
             if not why:
                 await self._context.consensus.propose(self.raising(layout, level))
             elif clock.now() < deadline and not any(node in levels for node in members_below(layout, level, levels)):
-                await clock.sleep(LOOK_S)
+                await clock.sleep(POLL_S)
             else:
                 raise Refused("level", why)

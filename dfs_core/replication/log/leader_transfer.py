@@ -1,7 +1,7 @@
-"""Hands leadership to a voter that reaches more of the nodes directly.
+"""Transfer leadership to a voter that has direct connections to more members than the leader has.
 
-Of two homes and a rented machine, only the rented one reaches everybody without a relay. If one of the homes leads,
-each store of the other one takes a detour, and is refused if there is no relay.
+With two home sites and a rented server, only the server may reach every node without a relay. If a node at one site is
+the leader, every upload at the other site goes through a relay, and fails if there is none.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from dfs_core.errors import DfsError
 from dfs_core.model.ids import NodeId
 from dfs_core.replication.log.context import FullContext
 
-BETTER_FOR_S = 20.0  # a link that was just lost may be back soon, and each change of the leader delays stores
-LOOK_S = 1.0
-_HEARD_S = 2.0
+BETTER_FOR_S = 20.0  # a link that was just lost may return soon, and every leader change delays uploads
+CHECK_INTERVAL_S = 1.0
+_RECENT_S = 2.0
 _log = logging.getLogger(__name__)
 
 
 class LeaderChoice:
-    """The leader's look at who should lead. Does nothing on other nodes."""
+    """The leader's task that transfers leadership to a better connected voter. Does nothing on other nodes."""
 
     def __init__(self, context: FullContext) -> None:
         self._context, self._consensus, self._clock = context, context.consensus, context.clock
@@ -27,43 +27,43 @@ class LeaderChoice:
         self._since = 0.0
 
     async def run(self) -> None:
-        """Look for ever."""
+        """Check for a better connected voter once a second while this node is the leader. Runs until cancelled."""
         while True:
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
             if self._consensus.leads:
                 self.look()
 
     def look(self) -> None:
-        """Hand over once another voter has been better placed for a while."""
+        """Transfer leadership if the same voter has been better connected than this node for `BETTER_FOR_S` seconds."""
         now, better = self._clock.now(), self._best()
         if better is None or better != self._better:
             self._better, self._since = better, now
         elif now - self._since >= BETTER_FOR_S:
             self._better = None
-            _log.info("%s reaches more nodes directly than this one, and is asked to lead", better.short)
+            _log.info("transferring leadership to %s, which reaches more nodes directly", better.short)
             try:
                 self._consensus.transfer_leadership(better)
-            except DfsError as error:  # it no longer votes, or this node no longer leads
-                _log.info("it cannot: %s", error)
+            except DfsError as error:  # it is no longer a voter, or this node is no longer the leader
+                _log.info("cannot transfer leadership: %s", error)
 
     def _best(self) -> NodeId | None:
-        """The voter that reaches most, if that is more than this node reaches and it has the whole log."""
+        """Return the up-to-date voter that reaches the most members directly, or None if none beats this node."""
         peers, reports, now = self._context.peers, self._context.reports, self._clock.now()
-        own = self._far({node.digest for node in (*peers.silences(), *peers.detours())})
-        found = []
+        own_indirect = self._count_members({node.digest for node in (*peers.silences(), *peers.detours())})
+        candidates = []
         for follower in self._consensus.followers():
             node = NodeId(follower.node)
             report = reports.get(node)
-            level = now - follower.heard_at <= _HEARD_S and self._consensus.last_index - follower.match_index <= 1
-            if report is None or not level or follower.node not in self._consensus.configuration.voters:
+            current = now - follower.heard_at <= _RECENT_S and self._consensus.last_index - follower.match_index <= 1
+            if report is None or not current or follower.node not in self._consensus.configuration.voters:
                 continue
-            if report.role == "vault":  # a witness would hand over at once
+            if report.role == "vault":  # a witness would transfer leadership again immediately
                 continue
-            far = self._far({silence.node for silence in report.silences} | set(report.detours))
-            if far < own:
-                found.append((far, node))
-        return min(found)[1] if found else None
+            indirect = self._count_members({silence.node for silence in report.silences} | set(report.detours))
+            if indirect < own_indirect:
+                candidates.append((indirect, node))
+        return min(candidates)[1] if candidates else None
 
-    def _far(self, nodes: set[bytes]) -> int:
-        """How many of these nodes, which are not reached directly, follow the log."""
+    def _count_members(self, nodes: set[bytes]) -> int:
+        """Return how many of `nodes` are voters or learners in the current Raft configuration."""
         return len(nodes.intersection(self._consensus.configuration.members))

@@ -1,7 +1,7 @@
-"""The member list, and its records in messages and in the catalog.
+"""The member list of a node, and conversions between members and their records in messages and in the catalog.
 
-Full nodes read the list from the catalog, vaults request it from full nodes, and a new node gets it when it joins. It
-is replaced only by newer revisions, so an old log or a delayed answer cannot restore a removed member.
+Full nodes read the list from the catalog, vaults request it from full nodes, and a new node receives it when it joins.
+Only a newer revision replaces the list, so an old log or a delayed response cannot bring back a removed member.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import Layout
 from dfs_core.model.member import Member, check_right, check_role, check_state
 
-JUMP_MAX = 100 * GAP  # of the revision: each restored or forced cluster goes on GAP higher
+JUMP_MAX = 100 * GAP  # the largest plausible revision jump; each restore or forced quorum adds GAP
 
 
 class MemberList:
-    """The newest known member list. Listeners are called for each newer one."""
+    """The newest member list that this node knows. Listeners are called whenever a newer one replaces it."""
 
     def __init__(self, initial: MembersKnown) -> None:
         self._known = initial
         self._layout = _layout_of(initial)
         self._voters: tuple[NodeId, ...] = ()
-        self._said: dict[NodeId, tuple[NodeId, ...]] = {}  # the voters, as the nodes that were asked name them
+        self._reported_voters: dict[NodeId, tuple[NodeId, ...]] = {}  # the voters that each peer last reported
         self._listeners: list[Callable[[MembersKnown], None]] = []
 
     @property
@@ -39,30 +39,31 @@ class MemberList:
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
-        """The voters, as a majority of the voters before names them. Full nodes use `Consensus` instead."""
+        """The current voters, as reported by a majority of the previous voters. Full nodes use `Consensus` instead."""
         return self._voters
 
     @property
     def known(self) -> MembersKnown:
-        """The list as a message."""
+        """The member list in the form in which it is sent to other nodes."""
         return self._known
 
     def listen(self, listener: Callable[[MembersKnown], None]) -> None:
-        """Call `listener` now and with each newer list."""
+        """Call `listener` with the current list now, and again with every newer list."""
         self._listeners.append(listener)
         listener(self._known)
 
     def offer(self, known: MembersKnown, told_by: NodeId | None = None) -> bool:
-        """Accept a newer list. False: it is not newer. InvalidInput: it is malformed, and nothing has changed.
+        """Replace the member list if `known` has a newer revision, and return whether it was replaced.
 
-        Voters may change without the list, so they are taken from any list that is not older. `told_by`: a single node,
-        which cannot change them alone, nor jump so far ahead that honest lists are older for ever. None: the log, or
-        the owner of the recovery sheet.
+        The voters can change without a new revision, so they are taken from any list that is not older. `sender` is the
+        peer that sent the list, or None for a trusted source (the log, or the owner of the recovery sheet). A single
+        peer can neither change the voters by itself nor jump so far ahead that all honest lists would look outdated.
+        Raises InvalidInput, and keeps the current list, if `known` is malformed or jumps too far.
         """
         if told_by is not None and self._known.revision and known.revision - self._known.revision > JUMP_MAX:
-            raise InvalidInput(f"{told_by.short} sent a list of revision {known.revision}, which no log can have")
+            raise InvalidInput(f"{told_by.short} sent a member list with the implausible revision {known.revision}")
         if known.voters and known.revision >= self._known.revision:
-            self._hear_voters(tuple(sorted(map(NodeId, known.voters))), told_by)
+            self._update_voters(tuple(sorted(map(NodeId, known.voters))), told_by)
         if known.revision <= self._known.revision:
             return False
         layout = _layout_of(known)
@@ -71,11 +72,11 @@ class MemberList:
             listener(known)
         return True
 
-    def _hear_voters(self, voters: tuple[NodeId, ...], told_by: NodeId | None) -> None:
+    def _update_voters(self, voters: tuple[NodeId, ...], told_by: NodeId | None) -> None:
         if told_by is not None:
-            self._said[told_by] = voters
+            self._reported_voters[told_by] = voters
             deciding = [each for each in self._voters if (member := self.member(each)) and member.holds_secrets]
-            if deciding and 2 * sum(self._said.get(each) == voters for each in deciding) <= len(deciding):
+            if deciding and 2 * sum(self._reported_voters.get(each) == voters for each in deciding) <= len(deciding):
                 return
         self._voters = voters
 
@@ -84,7 +85,7 @@ class MemberList:
 
 
 def member_of(record: MemberRecord) -> Member:
-    """Check and convert a record from a message or the catalog. InvalidInput."""
+    """Convert a record from a message or the catalog to a Member. Raises InvalidInput if the record is malformed."""
     return Member(
         node=NodeId(record.node),
         certificate=record.certificate,
@@ -102,7 +103,7 @@ def member_of(record: MemberRecord) -> Member:
 
 
 def record_of(member: Member) -> MemberRecord:
-    """The member as a record."""
+    """Convert a Member to the record that is used in messages and in the catalog."""
     return MemberRecord(
         node=member.node.digest,
         certificate=member.certificate,
@@ -126,7 +127,7 @@ def known_members(
     generation: tuple[int, bytes] = (0, b""),
     vault_copies: int = 0,
 ) -> MembersKnown:
-    """The list as a message."""
+    """Build the message that carries a member list to other nodes."""
     number, id_ = generation
     return MembersKnown(
         revision,
@@ -139,7 +140,7 @@ def known_members(
 
 
 def members_in(catalog: CatalogReader) -> MembersKnown:
-    """The current list in the catalog. Blocks."""
+    """Read the current member list from the catalog. Does blocking I/O."""
     layout, log = catalog.layout(), catalog.generation()
     generation = log.number, log.generation_id
     return known_members(layout.revision, layout.copies, layout.members, generation, layout.vault_copies)

@@ -1,7 +1,8 @@
-"""Messages of a leader that only say what is committed leave a moment later, and most of them never.
+"""Send Raft messages, but delay those that only announce a new commit index, so that most are never needed.
 
-Each group of commands would cost one to every follower. Only who proposed commands, or reads, waits for it. The others
-hear of it with the next entries, or after GATHER_S.
+Otherwise every batch of commands would cost an extra message to every follower. Only a follower that proposed the
+commands, or that is serving a read, waits for the commit index. The others receive it with the next entries, or after
+`COMMIT_DELAY_S`.
 """
 
 from __future__ import annotations
@@ -11,53 +12,55 @@ from collections.abc import Callable, Sequence
 
 from dfs_core.model.raft_types import AppendEntries, Envelope
 
-GATHER_S = 0.02
+COMMIT_DELAY_S = 0.02
 
 
 class RaftOutbox:
-    """Sends the messages of Raft, and those for which nobody waits a moment later."""
+    """Sends Raft messages, and briefly delays commit-only messages to followers that are not waiting for them."""
 
     def __init__(self, send: Callable[[Envelope], None]) -> None:
         self._send = send
-        self._held: dict[bytes, Envelope] = {}
-        self._proposed: dict[bytes, int] = {}  # the newest entry of each follower that waits for its commit
+        self._delayed: dict[bytes, Envelope] = {}
+        self._proposed: dict[bytes, int] = {}  # for each follower, the newest entry whose commit it is waiting for
         self._timer: asyncio.TimerHandle | None = None
 
     def proposed(self, follower: bytes, index: int) -> None:
-        """`follower` waits until the entry at `index` is committed."""
+        """Record that `follower` is waiting for the entry at `index` to be committed, so its messages are not
+        delayed.
+        """
         self._proposed[follower] = index
 
     def release(self, follower: bytes) -> None:
-        """`follower` waits for what is committed now."""
-        if held := self._held.pop(follower, None):
-            self._send(held)
+        """Send the delayed message for `follower` now, if there is one, because it needs the current commit index."""
+        if delayed := self._delayed.pop(follower, None):
+            self._send(delayed)
 
     def send(self, messages: Sequence[Envelope]) -> None:
-        """Send them, or keep them for a moment."""
-        for addressed in messages:
-            message, to = addressed.message, addressed.to
+        """Send `messages`, but delay those that only carry a commit index that the follower is not waiting for."""
+        for envelope in messages:
+            message, to = envelope.message, envelope.to
             if isinstance(message, AppendEntries):
-                self._held.pop(to, None)  # this one says it, too
+                self._delayed.pop(to, None)  # superseded: this message carries the commit index too
                 if message.quiet and not message.entries and to not in self._proposed:
-                    self._held[to] = addressed
+                    self._delayed[to] = envelope
                     if self._timer is None:
-                        self._timer = asyncio.get_running_loop().call_later(GATHER_S, self._send_held)
+                        self._timer = asyncio.get_running_loop().call_later(COMMIT_DELAY_S, self._send_delayed)
                     continue
-                # A follower without the newest entries yet can commit only those before them.
+                # A follower can commit only the entries that it has, which may not include the newest yet.
                 reached = min(message.commit_index, message.previous_index + len(message.entries))
                 if reached >= self._proposed.get(to, 0):
                     self._proposed.pop(to, None)
-            self._send(addressed)
+            self._send(envelope)
 
     def forget(self) -> None:
-        """The leadership has changed, or the node ends."""
-        self._held, self._proposed = {}, {}
+        """Discard all delayed messages. Call it when the leader changes or the node stops."""
+        self._delayed, self._proposed = {}, {}
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
-    def _send_held(self) -> None:
+    def _send_delayed(self) -> None:
         self._timer = None
-        held, self._held = self._held, {}
-        for addressed in held.values():
-            self._send(addressed)
+        delayed, self._delayed = self._delayed, {}
+        for envelope in delayed.values():
+            self._send(envelope)

@@ -1,4 +1,6 @@
-"""Sending the commands of one node to the leader, and telling their callers the outcome."""
+"""Submit this node's commands to the Raft leader in batches, retry lost ones, and return the outcomes to the
+callers.
+"""
 
 from __future__ import annotations
 
@@ -28,23 +30,23 @@ from dfs_core.transport.mesh import Mesh
 
 _log = logging.getLogger(__name__)
 
-RESUBMIT_S = 2.0  # then a command that got lost is submitted again, which its id makes harmless
+RESUBMIT_S = 2.0  # a lost command is resubmitted after this time; its id prevents applying it twice
 
-PATIENCE = 4  # how often a caller waits as long again while other entries are committed: the line is slow
+TIMEOUTS_MAX = 4  # timeouts that a caller waits in all while other entries commit, as on a slow network
 
-FURTHER_SUBMITTERS = 3  # so many more messages with commands are on the way to a far leader
+FURTHER_SUBMITTERS = 3  # additional Propose requests that may be in flight to a distant leader
 
-# For the answer of a far leader. A slow line still carries a message whose sender has given up. Sending its commands
-# again too early would fill the line with copies.
-FAR_ANSWER_S = COMMIT_TIMEOUT_S
+# The timeout for a distant leader's response. A slow link still delivers a message after its sender has timed out, so
+# resubmitting too early would fill the link with duplicates.
+DISTANT_TIMEOUT_S = COMMIT_TIMEOUT_S
 
-FULL_LOOK_S = 0.05  # between checks whether more proposals are possible
+FULL_POLL_S = 0.05  # the poll interval while too many proposals are pending
 
 COMMAND_OVERHEAD_BYTES = 16
 
 
 class Log(Protocol):
-    """The part of `Consensus` that is needed here; a protocol, since that imports this module."""
+    """The methods of `Consensus` that `Proposals` uses. This is a protocol to avoid a circular import."""
 
     @property
     def leader(self) -> NodeId | None: ...
@@ -61,9 +63,11 @@ class Log(Protocol):
 
 
 class _Proposal:
-    """A command in progress, with those in the same entry. `submitted`: a leader may have it. `accepted_at`: when a
-    leader said so; infinite while the command waits or is on the way. `place`: where the leader has put it. `waiting`:
-    number of callers.
+    """A command that is being proposed, along with the commands that must share its log entry.
+
+    `submitted` is true if a leader may have received it. `accepted_at` is when a leader confirmed it, and is infinite
+    while the command is queued or in flight. `place` is its position in the leader's log. `waiting` is the number of
+    callers that wait for it.
     """
 
     __slots__ = ("accepted_at", "commands", "future", "place", "submitted", "waiting")
@@ -77,11 +81,12 @@ class _Proposal:
 
 
 class Proposals:
-    """The commands that this node has proposed and not applied yet.
+    """The commands that this node has proposed and not yet applied.
 
-    Waiting commands are sent together, so many small stores share an entry. A command may be submitted repeatedly, but
-    its id ensures that it is applied once. Callers wait until it is applied on this node. If time runs out before it
-    was submitted, it never will be (NoMajority); after that, its outcome is open (OutcomeUnknown) and can be settled.
+    Queued commands are sent as one batch, so many small uploads share a log entry. A command may be submitted
+    repeatedly, but its id ensures that it is applied only once. A caller waits until this node has applied its command.
+    If the caller times out before the command was submitted, the command is dropped (NoMajority). After submission its
+    outcome is unknown (OutcomeUnknown) until `Consensus.settle` determines it.
     """
 
     def __init__(self, consensus: Log, peers: Mesh, clock: Clock) -> None:
@@ -89,18 +94,19 @@ class Proposals:
         self._pending: deque[_Proposal] = deque()
         self._waiting: dict[bytes, _Proposal] = {}
         self._wake = asyncio.Event()
-        self._room = asyncio.Lock()  # one submitter looks whether the line has room
-        self._asked: dict[asyncio.Timeout, NodeId] = {}  # the leaders whose answers are awaited
+        self._queue_poll = asyncio.Lock()  # only one submitter at a time polls the link's send queue
+        # The timeout of each request in flight, and the leader that it went to
+        self._in_flight: dict[asyncio.Timeout, NodeId] = {}
 
     def leadership_moved(self) -> None:
-        """There may be a new leader."""
+        """Wake the submitters, and abort any request that is still waiting for a previous leader."""
         self._wake.set()
-        for answer, asked in self._asked.items():
-            if self._consensus.leader not in (None, asked) and not answer.expired():
-                answer.reschedule(0.0)
+        for timeout, leader in self._in_flight.items():
+            if self._consensus.leader not in (None, leader) and not timeout.expired():
+                timeout.reschedule(0.0)
 
     def applied(self, results: Sequence[Applied]) -> None:
-        """These commands were applied."""
+        """Pass the outcomes of newly applied commands to the callers that are waiting for them."""
         for applied in results:
             proposal = self._waiting.get(applied.command_id)
             if proposal is not None and not proposal.future.done():
@@ -114,20 +120,21 @@ class Proposals:
         before: Sequence[AnyCommand] = (),
         behind: Sequence[AnyCommand] = (),
     ) -> list[Outcome]:
-        """Commit `commands` and wait until all are applied on this node, each at most once.
+        """Commit `commands`, wait until this node has applied them all, and return their outcomes.
 
-        `before` and `behind` are in the same entry as each command and are applied with it or not at all. NoMajority:
-        none was submitted or ever will be. OutcomeUnknown: some may be applied later; `settle` tells. The same holds
-        after a cancellation.
+        Each command is applied at most once. The commands in `before` and `after` go into the same log entry as each
+        command, so they are applied with it or not at all. Raises NoMajority if no command was submitted, in which case
+        none ever will be. Raises OutcomeUnknown if some may still be applied, as they also may after a cancellation;
+        `Consensus.settle` then determines the outcome.
         """
         deadline = self._clock.now() + timeout_s
         while len(self._waiting) >= PROPOSALS_PENDING_MAX:
             if self._clock.now() >= deadline:
-                raise self._consensus.no_majority(" (too many proposals wait)")
-            await self._clock.sleep(FULL_LOOK_S)
-        proposals = [(command.id, self._take(command, before, behind)) for command in commands]
+                raise self._consensus.no_majority(" (too many proposals are pending)")
+            await self._clock.sleep(FULL_POLL_S)
+        proposals = [(command.id, self._register(command, before, behind)) for command in commands]
         try:
-            for _ in range(PATIENCE):
+            for _ in range(TIMEOUTS_MAX):
                 committed = self._consensus.commit_index
                 with suppress(TimeoutError):
                     async with awake(timeout_s):
@@ -135,7 +142,7 @@ class Proposals:
                 if committed == self._consensus.commit_index or not self._consensus.majority_alive():
                     break
             for command_id, proposal in proposals:
-                if proposal.submitted or proposal.waiting > 1:  # another caller waits for it
+                if proposal.submitted or proposal.waiting > 1:  # another caller may still get it submitted
                     raise OutcomeUnknown(command_id.hex())
             raise self._consensus.no_majority()
         finally:
@@ -145,8 +152,8 @@ class Proposals:
                     proposal.future.cancel()
                     del self._waiting[command_id]
 
-    def _take(self, command: AnyCommand, before: Sequence[AnyCommand], behind: Sequence[AnyCommand]) -> _Proposal:
-        """The proposal of `command`, new or already in progress, with one more caller."""
+    def _register(self, command: AnyCommand, before: Sequence[AnyCommand], behind: Sequence[AnyCommand]) -> _Proposal:
+        """Return the proposal for `command`, queueing a new one if none is in progress, and count one more caller."""
         proposal = self._waiting.get(command.id)
         if proposal is None:
             encoded = [encode_command(each) for each in (*before, command, *behind)]
@@ -158,9 +165,10 @@ class Proposals:
         return proposal
 
     async def run(self, *, further: bool = False) -> None:
-        """Submit waiting commands to the leader, all together, for ever.
+        """Submit queued commands to the leader in batches. Runs until cancelled.
 
-        `further`: only while voters are far from each other, so that further commands need not wait for an answer.
+        An `extra` submitter is active only while some voter has high latency. It lets new commands be sent without
+        waiting for the response to the previous batch.
         """
         while True:
             self._resubmit_overdue()
@@ -173,32 +181,35 @@ class Proposals:
                     pass
                 continue
             if not self._consensus.majority_alive() or (self._consensus.leader is None):
-                await self._leader_changes()
+                await self._wait_before_retry()
                 continue
-            if self._line_is_full():
-                async with self._room:
-                    while self._line_is_full():
+            if self._link_is_congested():
+                async with self._queue_poll:
+                    while self._link_is_congested():
                         await self._clock.sleep(QUEUE_LOOK_S)
                 continue
-            if not await self._hand_over_waiting():
-                await self._leader_changes()
+            if not await self._submit_next_batch():
+                await self._wait_before_retry()
 
-    def _line_is_full(self) -> bool:
-        """Whether so much waits for the line to a far leader that more would only delay Raft's messages."""
+    def _link_is_congested(self) -> bool:
+        """Return whether the send queue to a distant leader is so long that more proposals would only delay Raft."""
         leader = self._consensus.leader
         return self._consensus.is_far and leader is not None and self._peers.queued_bytes(leader) > QUEUED_BYTES
 
-    async def _hand_over_waiting(self) -> bool:
-        """Apart from the loop, which would keep the last batch in memory while it waits. False: it waits again."""
+    async def _submit_next_batch(self) -> bool:
+        """Submit the next batch of queued commands. If that fails, requeue the batch and return False.
+
+        This is a separate method so that the loop in `run` does not keep the last batch in memory while idle.
+        """
         batch = self._take_batch()
-        if not batch or await self._hand_over(batch):
+        if not batch or await self._submit(batch):
             return True
         self._pending.extendleft(reversed(batch))
         return False
 
     def _take_batch(self) -> list[_Proposal]:
         batch: list[_Proposal] = []
-        most = FAR_ENTRY_BYTES if self._consensus.is_far else ENTRY_BYTES_MAX
+        size_max = FAR_ENTRY_BYTES if self._consensus.is_far else ENTRY_BYTES_MAX
         size = count = 0
         while self._pending:
             proposal = self._pending[0]
@@ -207,13 +218,16 @@ class Proposals:
                 continue
             size += sum(len(data) + COMMAND_OVERHEAD_BYTES for data in proposal.commands)
             count += len(proposal.commands)
-            if batch and (size > most or count > ENTRY_COMMANDS_MAX):
+            if batch and (size > size_max or count > ENTRY_COMMANDS_MAX):
                 break
             batch.append(self._pending.popleft())
         return batch
 
-    async def _hand_over(self, batch: list[_Proposal]) -> bool:
-        """False: no leader has accepted them, as far as known."""
+    async def _submit(self, batch: list[_Proposal]) -> bool:
+        """Submit `batch` to the leader, and return whether the leader confirmed it.
+
+        After a timeout the result is False, but the leader may still have appended the commands.
+        """
         commands = [data for proposal in batch for data in proposal.commands]
         before = [proposal.submitted for proposal in batch]
         leader = self._consensus.leader
@@ -225,28 +239,32 @@ class Proposals:
             if self._consensus.leads:
                 place = self._consensus.append(commands)
             else:
-                place = await self._ask(leader, commands)
+                place = await self._send_to_leader(leader, commands)
             for proposal in batch:
                 proposal.place, proposal.accepted_at = place, self._clock.now()
-        except (PeerError, TimeoutError):  # it may have accepted them
+        except (PeerError, TimeoutError):  # the leader may have appended them anyway
             return False
         except DfsError as error:  # NotLeader, or the leader does not know this node yet
             if not isinstance(error, NotLeader):
-                _log.info("the leader does not take proposals now: %s", error)
+                _log.info("the leader is not accepting proposals at the moment: %s", error)
             for proposal, submitted in zip(batch, before, strict=True):
                 proposal.submitted = submitted
             return False
         return True
 
-    async def _ask(self, leader: NodeId, commands: list[bytes]) -> Proposed:
-        """Send commands to the leader. PeerError: there is no answer. TimeoutError: another node leads now."""
-        timeout_s = FAR_ANSWER_S if self._consensus.is_far else RESUBMIT_S
+    async def _send_to_leader(self, leader: NodeId, commands: list[bytes]) -> Proposed:
+        """Send `commands` to the leader and return their position in its log.
+
+        Raises PeerError if the leader does not respond, and TimeoutError if another node becomes leader in the
+        meantime.
+        """
+        timeout_s = DISTANT_TIMEOUT_S if self._consensus.is_far else RESUBMIT_S
         async with asyncio.timeout(None) as waiting:
-            self._asked[waiting] = leader
+            self._in_flight[waiting] = leader
             try:
                 answer = await self._peers.call(leader, Propose(commands), timeout_s=timeout_s)
             finally:
-                del self._asked[waiting]
+                del self._in_flight[waiting]
         assert isinstance(answer, Proposed)
         return answer
 
@@ -258,8 +276,8 @@ class Proposals:
                 proposal.accepted_at = inf
                 self._pending.append(proposal)
 
-    async def _leader_changes(self) -> None:
-        """Wait a moment, or until leadership changes."""
+    async def _wait_before_retry(self) -> None:
+        """Wait until the submitters are woken, for example by a leader change, but for at most 50 ms."""
         self._wake.clear()
         try:
             async with asyncio.timeout(0.05):

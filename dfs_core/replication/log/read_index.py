@@ -1,8 +1,8 @@
-"""Whether a leader still leads: it asks as many voters as it needs, the nearest ones, before it asks all of them.
+"""A fast path for ReadIndex: confirm leadership by querying only as many voters as a majority needs, nearest first.
 
-A round of heartbeats brings a message to each member and its answer back, and the core works for each. For most reads,
-the word of one voter is enough. No clock is trusted: who does not answer only delays a read, and is not asked first for
-a while.
+The usual heartbeat round costs a request and a response per member, and Raft must process each of them. For most
+reads, one voter's confirmation is enough. Safety does not depend on clocks: a voter that does not respond only delays
+the read, which falls back to a heartbeat round, and the fast path skips that voter for a while.
 """
 
 from __future__ import annotations
@@ -17,51 +17,55 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.raft import Raft
 from dfs_core.transport.mesh import Mesh
 
-PATIENCE_S = 0.02  # at least; then all voters are asked
-REST_S = 5.0  # a voter that did not answer in time is not asked first
+TIMEOUT_S_MIN = 0.02  # the minimum time to wait for a voter before falling back to a heartbeat round
+BACKOFF_S = 5.0  # how long the fast path skips a voter that did not respond in time
 
 
 class ReadConfirmer:
-    """Confirms for reads that this node leads."""
+    """Confirms that this node is still the leader before a read, without a full heartbeat round."""
 
     def __init__(self, raft: Raft, peers: Mesh, clock: Clock) -> None:
         self._raft, self._peers, self._clock = raft, peers, clock
-        self._rests: dict[bytes, float] = {}  # until when
+        self._backoff_until: dict[bytes, float] = {}  # when each skipped voter may be queried again
 
     async def read_index(self, asks: NodeId | None, term: int) -> int | None:
-        """An index that covers everything acknowledged. None: only a round of heartbeats can tell.
+        """Return a commit index that covers every acknowledged write, or None if a heartbeat round is needed.
 
-        `asks`: the voter that wants to read, and was in `term` when it asked.
+        `requester` is the node that wants to read. It counts towards the majority if it is a voter and the `term` that
+        it sent is the leader's.
         """
-        now = self._raft.term
-        agree = {asks.digest} if asks is not None and term == now else set[bytes]()
+        current_term = self._raft.term
+        agree = {asks.digest} if asks is not None and term == current_term else set[bytes]()
         if nearest := self._nearest(agree):
             terms = await asyncio.gather(*map(self._term_of, nearest))
-            agree |= {voter for voter, told in zip(nearest, terms, strict=True) if told == now}
-        return self._raft.read_index_if(agree, now)
+            agree |= {voter for voter, reported in zip(nearest, terms, strict=True) if reported == current_term}
+        return self._raft.read_index_if(agree, current_term)
 
     def _nearest(self, agree: Collection[bytes]) -> list[bytes]:
-        """The voters that are still needed for a majority. Empty: none, or there are too few to ask."""
+        """Return the nearest voters that would complete a majority with this node and the voters in `agree`.
+
+        Returns an empty list if no more are needed, or if too few can be queried.
+        """
         voters, now = self._raft.configuration.voters, self._clock.now()
         others = [voter for voter in voters if voter != self._raft.node and voter not in agree]
         needed = len(others) - (len(voters) - 1) // 2
-        able = [
+        available = [
             voter
             for voter in others
-            if self._rests.get(voter, 0.0) <= now and self._peers.protocol(NodeId(voter)) >= TELLS_TERM
+            if self._backoff_until.get(voter, 0.0) <= now and self._peers.protocol(NodeId(voter)) >= TELLS_TERM
         ]
-        if not 0 < needed <= len(able):
+        if not 0 < needed <= len(available):
             return []
-        return sorted(able, key=lambda voter: self._peers.distance_s(NodeId(voter)))[:needed]
+        return sorted(available, key=lambda voter: self._peers.distance_s(NodeId(voter)))[:needed]
 
     async def _term_of(self, voter: bytes) -> int:
-        """0: it does not answer in time, or cannot tell."""
+        """Query `voter` for its current term. Returns 0 if it does not respond in time or cannot vouch for its term."""
         node = NodeId(voter)
         try:
-            told = await self._peers.call(node, AskTerm(), timeout_s=max(PATIENCE_S, self._peers.slow_s(node)))
-            assert isinstance(told, TermTold)
+            reply = await self._peers.call(node, AskTerm(), timeout_s=max(TIMEOUT_S_MIN, self._peers.slow_s(node)))
+            assert isinstance(reply, TermTold)
         except DfsError:
-            told = TermTold(0)
-        if not told.term:
-            self._rests[voter] = self._clock.now() + REST_S
-        return told.term
+            reply = TermTold(0)
+        if not reply.term:
+            self._backoff_until[voter] = self._clock.now() + BACKOFF_S
+        return reply.term

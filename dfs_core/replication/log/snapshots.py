@@ -1,11 +1,11 @@
-"""Truncating the log, and sending the catalog to nodes that need truncated entries.
+"""Snapshot transfer (Raft's InstallSnapshot): send the catalog to a node that needs entries which were compacted.
 
-    wanted by Raft → pages into `snapshot.part` → complete, hash right, rows right: `snapshot.incoming`
-        → Raft accepts it → the writer installs: catalog, then log → the file is deleted
+    Raft requests a snapshot → pages are appended to `snapshot.part` → hash and rows are verified: `snapshot.incoming`
+        → Raft accepts it → the writer task installs it (catalog first, then log) → the file is deleted
 
-The sender writes the snapshot when it is first requested, and uses it for all nodes until it is too old or unused for a
-while. An interrupted transfer continues. Once the file is named `snapshot.incoming`, it will be installed, after a
-crash by the next start. The log is truncated only after the catalog is durable; installing twice is harmless.
+The sender creates a snapshot on the first request, and serves it to all nodes until it is too old or has been idle for
+a while. An interrupted transfer resumes. Once the file is named `snapshot.incoming` it will be installed, at the next
+start if the node crashes. The log is truncated only after the catalog is durable, and installing twice is harmless.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.raft_types import SnapshotPlace, SnapshotWanted
 from dfs_core.transport.mesh import Mesh
 
-KEPT_S = 600.0  # after the last request
+KEPT_S = 600.0  # how long a snapshot file is kept after the last request
 
 
 @dataclass(frozen=True, slots=True)
-class _File:
+class _SnapshotFile:
     path: Path
     name: bytes  # BLAKE3 hash of the file
     index: int
@@ -45,57 +45,60 @@ class _File:
 
 
 class SnapshotSource:
-    """Provides a snapshot of this node's catalog page by page. StoreError: it cannot be written or read."""
+    """Serves a snapshot of this node's catalog to other nodes, page by page.
+
+    `page` raises StoreError if the snapshot file cannot be written or read.
+    """
 
     def __init__(self, catalog: Path, folder: Path, clock: Clock) -> None:
-        """`folder` is for temporary files."""
-        self._catalog, self._folder, self._clock = catalog, folder, clock
-        self._file: _File | None = None
-        self._making: asyncio.Task[_File] | None = None
-        self._asked_at = clock.now()
+        """`catalog` is the catalog's database file, and `tmp_dir` is the directory for snapshot files."""
+        self._catalog, self._tmp_dir, self._clock = catalog, folder, clock
+        self._file: _SnapshotFile | None = None
+        self._making: asyncio.Task[_SnapshotFile] | None = None
+        self._requested_at = clock.now()
 
     async def page(self, request: FetchSnapshot) -> tuple[SnapshotPage, bytes]:
-        """The requested page, or the first one of another snapshot if that one is gone or too old."""
-        self._asked_at = self._clock.now()
+        """Return the requested page, or the first page of a newer snapshot if the requested one is gone or too old."""
+        self._requested_at = self._clock.now()
         file = self._file
         if file is None or file.index < request.index:
-            file = await self._made()
+            file = await self._create()
         if file.index < request.index:
-            raise InvalidInput(f"this node has applied {file.index} only, not {request.index}")
+            raise InvalidInput(f"this node has applied the log only up to index {file.index}, not {request.index}")
         offset = request.offset if request.snapshot == file.name and 0 <= request.offset < file.total else 0
         data = await asyncio.to_thread(_read, file.path, offset)
         return SnapshotPage(file.name, file.index, file.total, offset, len(data)), data
 
-    async def _made(self) -> _File:
-        """A new snapshot. Concurrent requests share it."""
+    async def _create(self) -> _SnapshotFile:
+        """Create a new snapshot file. Concurrent callers share one."""
         if self._making is None:
             self._making = asyncio.create_task(asyncio.to_thread(self._make), name="snapshot")
-            self._making.add_done_callback(self._was_made)
+            self._making.add_done_callback(self._on_created)
         return await asyncio.shield(self._making)
 
-    def _was_made(self, made: asyncio.Task[_File]) -> None:
+    def _on_created(self, made: asyncio.Task[_SnapshotFile]) -> None:
         self._making = None
         if not made.cancelled() and made.exception() is None:
             old, self._file = self._file, made.result()
             if old is not None and old.path != self._file.path:
                 old.path.unlink(missing_ok=True)
 
-    def _make(self) -> _File:
-        new = self._folder / "snapshot.new"
-        facts = write_snapshot(self._catalog, new)
+    def _make(self) -> _SnapshotFile:
+        new = self._tmp_dir / "snapshot.new"
+        info = write_snapshot(self._catalog, new)
         name = _hash(new)
-        path = self._folder / f"snapshot-{name.hex()[:16]}"
+        path = self._tmp_dir / f"snapshot-{name.hex()[:16]}"
         new.replace(path)
-        return _File(path, name, facts.index, facts.size_bytes)
+        return _SnapshotFile(path, name, info.index, info.size_bytes)
 
     def forget_idle(self) -> None:
-        """Delete a snapshot that was not requested for a while."""
-        if self._file is not None and self._clock.now() - self._asked_at >= KEPT_S:
+        """Delete the snapshot file if no node has requested it for `KEPT_S` seconds."""
+        if self._file is not None and self._clock.now() - self._requested_at >= KEPT_S:
             self._file.path.unlink(missing_ok=True)
             self._file = None
 
     async def close(self) -> None:
-        """Wait for a snapshot that is being written."""
+        """Wait until any snapshot that is being written is finished."""
         if self._making is not None:
             await asyncio.gather(self._making, return_exceptions=True)
 
@@ -122,31 +125,32 @@ _log = logging.getLogger(__name__)
 
 INCOMING_NAME, PART_NAME = "snapshot.incoming", "snapshot.part"
 
-PAGE_TIMEOUT_S = 60.0  # for the first page, since the other node may have to write the snapshot
+PAGE_TIMEOUT_S = 60.0  # long, because the sender may have to create the snapshot before the first page
 
 RETRY_S = 1.0
 
 NAME_BYTES = 32
 
-HEARD_S = 10.0  # the leader repeats several times a second that a snapshot is needed
+NEEDED_FOR_S = 10.0  # a snapshot counts as needed for this long; the leader repeats the request several times a second
 
 
 class SnapshotTransfer:
-    """Fetches a snapshot from another node into this node's folder."""
+    """Downloads a catalog snapshot from another node into this node's data directory."""
 
     def __init__(self, folder: Path, peers: Mesh) -> None:
-        self._folder, self._peers = folder, peers
-        self._source: NodeId | None = None  # the sender of the current part
-        self._total = 0  # bytes of the snapshot that did not fit on the disk
+        self._data_dir, self._peers = folder, peers
+        self._source: NodeId | None = None  # the node that sent the partial file
+        self._total = 0  # the size of the last snapshot, if it may not fit on the disk
 
     async def fetch(self, wanted: SnapshotWanted) -> SnapshotPlace:
-        """Fetch a snapshot, which is then `snapshot.incoming`. DfsError: the next call continues.
+        """Download and verify a snapshot, save it as `snapshot.incoming`, and return its log position.
 
-        StoreFull: the disk has too little space. The next call asks nobody before there is more.
+        If this raises a DfsError, the next call resumes the download. Raises StoreFull if the disk has too little free
+        space; later calls then send no request until there is enough.
         """
-        part = self._folder / PART_NAME
+        part = self._data_dir / PART_NAME
         name, offset = await asyncio.to_thread(_resume, part)
-        self._check_room(offset)
+        self._check_free_space(offset)
         total = -1
         while offset != total:
             source = self._source if self._source in self._peers.alive() else NodeId(wanted.source)
@@ -158,38 +162,41 @@ class SnapshotTransfer:
                 timeout_s=PAGE_TIMEOUT_S,
             )
             assert isinstance(reply, SnapshotPage)
-            if reply.snapshot == name and reply.total == offset:  # an earlier call had received everything
+            if reply.snapshot == name and reply.total == offset:  # an earlier call already received the whole file
                 break
             if reply.snapshot != name or reply.offset != offset:
                 name, offset = reply.snapshot, 0
             if reply.offset != offset or not 0 < reply.size <= reply.total - offset or len(name) != NAME_BYTES:
-                raise RemoteProtocolError("a snapshot page that does not follow the last one")
+                raise RemoteProtocolError("received a snapshot page that does not follow the previous one")
             if total != reply.total:
                 self._total = reply.total
-                self._check_room(offset)
+                self._check_free_space(offset)
             if not offset:
-                _log.info("a catalog snapshot of %d bytes comes from %s", reply.total, source.short)
+                _log.info("downloading a catalog snapshot of %d bytes from %s", reply.total, source.short)
             self._source = source
             await asyncio.to_thread(_append, part, name, offset, data)
             offset, total = offset + reply.size, reply.total
-        self._source, self._total = None, offset  # if its copy does not fit, the next call asks nobody
-        place = await asyncio.to_thread(_complete, part, self._folder / INCOMING_NAME, name)
+        self._source, self._total = None, offset  # if the verified copy does not fit, the next call fails early
+        place = await asyncio.to_thread(_complete, part, self._data_dir / INCOMING_NAME, name)
         self._total = 0
         return place
 
-    def _check_room(self, received: int) -> None:
-        """StoreFull: the disk has no space for the rest of the snapshot and the copy that is installed."""
-        needed, free = 2 * self._total - received, shutil.disk_usage(self._folder).free
+    def _check_free_space(self, received: int) -> None:
+        """Raise StoreFull unless the disk has space for the rest of the download and for a second copy to install."""
+        needed, free = 2 * self._total - received, shutil.disk_usage(self._data_dir).free
         if free < needed:
             raise StoreFull(
-                f"the catalog needs {needed // MIB + 1:,} MiB in {self._folder}, and {free // MIB:,} MiB are free: free"
-                " space, then the node catches up"
+                f"the catalog needs {needed // MIB + 1:,} MiB in {self._data_dir}, but only {free // MIB:,} MiB are"
+                " free: free up space, and the node will catch up"
             )
         self._total = 0
 
 
 class SnapshotFetcher:
-    """Fetches snapshots from other nodes, one at a time. `Consensus` calls `install` and `installed`."""
+    """Fetches and installs the snapshots that Raft requests, one at a time.
+
+    `Consensus` calls `want`, `install` and `installed`.
+    """
 
     def __init__(
         self,
@@ -201,56 +208,65 @@ class SnapshotFetcher:
         clock: Clock,
         installed: Callable[[], None],
     ) -> None:
-        """`installed()` is called in the loop after the catalog was replaced."""
-        self._folder, self._log, self._applier = folder, log, applier
+        """`installed` is called in the event loop after a snapshot has replaced the catalog."""
+        self._data_dir, self._log, self._applier = folder, log, applier
         self._clock, self._on_installed = clock, installed
         self._transfer = SnapshotTransfer(folder, peers)
         self._wanted: SnapshotWanted | None = None
         self._wake = asyncio.Event()
-        self._trouble, self._wanted_at = "", 0.0
+        self._error, self._wanted_at = "", 0.0
 
     def want(self, wanted: SnapshotWanted) -> None:
-        """Raft needs entries that `wanted.source` has truncated. Called repeatedly."""
+        """Request a snapshot, because `wanted.source` has compacted entries that this node needs.
+
+        Raft calls this repeatedly until a snapshot is installed.
+        """
         self._wanted, self._wanted_at = wanted, self._clock.now()
         self._wake.set()
 
     async def run(self, offer: Callable[[SnapshotPlace], bool]) -> None:
-        """Fetch wanted snapshots until cancelled. `offer(place)` asks Raft whether it accepts a complete snapshot."""
+        """Download the snapshots that Raft requests, until cancelled.
+
+        `offer` is called with the log position of each complete snapshot, and returns whether Raft accepts it.
+        """
         while True:
             await self._wake.wait()
             self._wake.clear()
             wanted, self._wanted = self._wanted, None
-            if wanted is None or (self._folder / INCOMING_NAME).exists():  # the last one is being installed
+            if wanted is None or (self._data_dir / INCOMING_NAME).exists():  # one is being installed
                 continue
             try:
                 if not offer(await self._transfer.fetch(wanted)):
-                    (self._folder / INCOMING_NAME).unlink()
-                self._trouble = ""
+                    (self._data_dir / INCOMING_NAME).unlink()
+                self._error = ""
             except DfsError as error:
-                self._trouble = f"this node does not catch up with what was stored: {error}"
-                _log.warning("the catalog snapshot did not come yet: %s", error)
+                self._error = f"this node cannot catch up with the cluster: {error}"
+                _log.warning("cannot download the catalog snapshot, will retry: %s", error)
                 await self._clock.sleep(RETRY_S)
 
     def alarm(self) -> list[str]:
-        """Why a snapshot does not come that is still wanted."""
-        is_wanted = self._clock.now() - self._wanted_at < HEARD_S
-        return [self._trouble] if self._trouble and is_wanted else []
+        """Return an alarm message if this node needs a snapshot and the last download failed, else an empty list."""
+        is_wanted = self._clock.now() - self._wanted_at < NEEDED_FOR_S
+        return [self._error] if self._error and is_wanted else []
 
     def install(self, place: SnapshotPlace) -> None:
-        """Replace the catalog with the accepted snapshot, and let the log begin after it. Blocks."""
-        incoming = self._folder / INCOMING_NAME
+        """Replace the catalog with the accepted snapshot, and restart the log after `place`. Does blocking I/O."""
+        incoming = self._data_dir / INCOMING_NAME
         self._applier.install(incoming)
         self._log.install(place)
         incoming.unlink()
-        _log.info("the catalog is that of a snapshot up to log index %d", place.index)
+        _log.info("installed a catalog snapshot that covers the log up to index %d", place.index)
 
     def installed(self) -> None:
-        """Inform the other parts of this node."""
+        """Notify the rest of the node that a snapshot has replaced the catalog."""
         self._on_installed()
 
 
 def finish_incoming(folder: Path, log: LogStore, applier: Applier) -> None:
-    """At a start, install a snapshot that was accepted before a crash. StoreError."""
+    """Finish installing a snapshot that was downloaded before a crash, if there is one. Call it at startup.
+
+    Raises StoreError if the catalog or the log cannot be written.
+    """
     place = install_incoming(folder, applier)
     if place is not None:
         if place.index == applier.applied_index:
@@ -259,7 +275,11 @@ def finish_incoming(folder: Path, log: LogStore, applier: Applier) -> None:
 
 
 def install_incoming(folder: Path, applier: Applier) -> SnapshotPlace | None:
-    """Bring the catalog up to the snapshot that has come, if there is one. The file stays, for the log. StoreError."""
+    """Install `snapshot.incoming` into the catalog if it is newer, and return its log position.
+
+    The file is kept, because the log must still be updated. Returns None if the file is missing, or is damaged and was
+    deleted. Raises StoreError if the catalog cannot be written.
+    """
     incoming = folder / INCOMING_NAME
     if not incoming.exists():
         return None
@@ -269,7 +289,7 @@ def install_incoming(folder: Path, applier: Applier) -> SnapshotPlace | None:
     except StoreFull:
         raise
     except StoreError as error:
-        _log.warning("the incoming snapshot is of no use: %s", error)
+        _log.warning("discarding an unusable downloaded snapshot: %s", error)
         incoming.unlink()
         return None
     if place.index > applier.applied_index:
@@ -278,8 +298,10 @@ def install_incoming(folder: Path, applier: Applier) -> SnapshotPlace | None:
 
 
 def _resume(part: Path) -> tuple[bytes, int]:
-    """The hash and the received size of an interrupted transfer, whose file begins with the hash; (b"", 0) if there is
+    """Return the snapshot hash and the number of bytes received by an interrupted download, or (b"", 0) if there is
     none.
+
+    The partial file begins with the hash.
     """
     try:
         with part.open("rb") as file:
@@ -301,9 +323,9 @@ def _append(part: Path, name: bytes, offset: int, data: bytes | bytearray) -> No
 
 
 def _complete(part: Path, incoming: Path, name: bytes) -> SnapshotPlace:
-    """Check the complete file, remove the hash at its beginning, and rename it. A damaged file is deleted.
+    """Verify the downloaded file `part`, save it as `incoming` without its leading hash, and return its log position.
 
-    StoreFull: the part is still there.
+    A damaged download is deleted. Raises StoreFull, and keeps `part`, if there is no space for the copy.
     """
     whole = part.with_suffix(".whole")
     try:
@@ -333,4 +355,4 @@ def _copy_checked(part: Path, whole: Path, name: bytes) -> None:
         target.flush()
         sync_file(target.fileno())
     if hasher.digest() != name:
-        raise RemoteProtocolError("the snapshot that came is not the one that was sent")
+        raise RemoteProtocolError("the downloaded snapshot does not match its hash")

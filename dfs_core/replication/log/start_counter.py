@@ -1,19 +1,20 @@
-"""The starts of this node, noted in several of its files, so that none of them can be an older copy unnoticed.
+"""Detect at startup that some of a node's files were restored from a backup.
 
-A log that was put back from a copy has forgotten votes and entries that this node has promised to keep. Each start of a
-node has a higher number than all before it. These files know the last one:
+A log that was restored from a backup has lost votes and entries that this node promised to keep. To detect this, each
+start of a node gets an incarnation number that is higher than all earlier ones, and several files record it:
 
-    state.sqlite            with its copy
-    log.end, node.end       with how far the log went (`catalog.log_end`); a witness has a `witness.end`
-    node.start              written anew by each start
+    state.sqlite            and its backup copy
+    log.end, node.end       along with the end of the log (`catalog.log_end_marker`); a witness has `witness.end`
+    node.start              recreated at each start
 
-So the next start sees if the log, or state.sqlite with its copy, is older than any other file. If all agree but
-`node.start` is another file now, the folder was copied as a whole: perhaps long ago, perhaps just now, to move it to
-another disk. It is recognised by its inode and ctime, which no program can set. They are the same in the image of a
-disk, so one that is put back is not noticed here, but by others that have met a later start (`model.incarnation`).
+The next start thus sees whether the log, or state.sqlite along with its copy, is older than any other file. If all
+numbers agree but `node.start` is a different file now, the whole data directory was copied: perhaps long ago, perhaps
+just now to move it to another disk. The file is recognised by its inode and ctime, which no program can set. A disk
+image preserves both, so a restored image is not detected here, but by peers that have seen a later incarnation
+(`model.incarnation`).
 
-Only the other voters know what an older log lacks. So a node whose log is or may be older must hear from all of them
-before it helps to elect a leader (`model.raft`, "whole").
+Only the other voters know what a rolled-back log lacks. A node whose log was or may have been rolled back therefore
+takes part in elections only after all of them have reported their logs (`is_whole` in `model.raft`).
 """
 
 from __future__ import annotations
@@ -42,7 +43,10 @@ _log = logging.getLogger(__name__)
 
 
 class _Stamp(msgspec.Struct, frozen=True, array_like=True):
-    """What a copy of a file does not share with it, and what else changes the ctime."""
+    """The attributes by which a file is distinguished from a copy of it.
+
+    A copy has a different inode or ctime. The other fields reveal harmless changes that also update the ctime.
+    """
 
     inode: int
     ctime_ns: int
@@ -52,100 +56,123 @@ class _Stamp(msgspec.Struct, frozen=True, array_like=True):
     mode: int
 
 
-class _Noted(msgspec.Struct, frozen=True, array_like=True):
-    """The document in state.sqlite. A release without it leaves it as it is."""
+class _StartRecord(msgspec.Struct, frozen=True, array_like=True):
+    """The last incarnation number as stored in state.sqlite. Older releases ignore this record and leave it
+    unchanged.
+    """
 
     number: int = 0
-    stamp: _Stamp | None = None  # of the file; None: nothing is known of it
+    stamp: _Stamp | None = None  # of `node.start`; None if unknown
 
 
 def waits_for(voters: Sequence[NodeId]) -> str:
-    """For people: why this node helps to elect no leader while these voters are away; empty if none are."""
+    """Return a message that this node takes no part in elections until `voters` are reachable, or "" if there are
+    none.
+    """
     if not voters:
         return ""
     names = ", ".join(node.short for node in voters)
     fact = (
-        "the log of this node may lack entries, since it was damaged or put back from a copy. So this node must hear"
-        f" from all other voters before it helps to elect a leader ({names} missing)"
+        "the log of this node may lack entries, since it was damaged or restored from a backup. This node must reach"
+        f" all other voters before it helps to elect a leader ({names} missing)"
     )
     return advised(fact, START(it=it(len(voters))))
 
 
 class StartCounter:
-    """All methods block. A node calls `count`, then `check` if it has a log, then `begin`."""
+    """Assigns each start of a node its incarnation number, and detects a log that was restored from a backup.
+
+    At startup a node calls `count`, then `check` if it has a log, then `begin`. All methods do blocking I/O.
+    """
 
     def __init__(self, node: NodeId, state: NodeState, folder: Path) -> None:
-        """Read what the last start of `node` has noted. StoreError."""
+        """Read the incarnation numbers that the last start recorded. Raises StoreError if `state` cannot be read."""
         self._node, self._state, self._path = node, state, folder / FILE_NAME
-        self._noted = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_Noted)
+        self._record = msgspec.msgpack.decode(state.get(DOCUMENT) or b"\x90", type=_StartRecord)
         self._in_file, self._end_path = _read(self._path), folder / END_NAME
-        self._reached = read_note(self._end_path)
-        ends = [self._reached, *(read_note((folder / name).with_suffix(".end")) for name in LOG_NAMES)]
-        self._elsewhere = max(self._in_file, *(end.start for end in ends))  # the last start, without state.sqlite
-        self.last = max(self._noted.number, self._elsewhere)  # 0: none has noted anything yet
-        self.number = 0  # of this start
+        self._log_end = read_note(self._end_path)
+        ends = [self._log_end, *(read_note((folder / name).with_suffix(".end")) for name in LOG_NAMES)]
+        self._elsewhere = max(self._in_file, *(end.start for end in ends))  # the last incarnation outside state.sqlite
+        self.last = max(self._record.number, self._elsewhere)  # 0 if no incarnation is recorded yet
+        self.number = 0  # the current incarnation
 
     def count(self) -> int:
-        """Return the number of this start. StoreFull, StoreError."""
+        """Allocate and return the incarnation number of this start. Raises StoreError if it cannot be saved."""
         self.number = self._state.next_boot(after=self._elsewhere, may_be_older=self._was_copied())
         return self.number
 
     def why_older(self, log: LogStore) -> str:
-        """Why `log` must be an older copy; empty if nothing says so."""
+        """Return the evidence that `log` was restored from a backup, as a message, or "" if there is none."""
         if 0 < log.start < self.last:
-            return f"the log is an older copy: start {self.last} of this node has used it, and it knows {log.start}"
-        if log.reached.lacks(self._reached):
-            return f"the log is an older copy: it ends at entry {log.last_index}, and had {self._reached.entry} before"
+            return f"the log was rolled back: it was last used by incarnation {log.start} of this node, not {self.last}"
+        if log.reached.lacks(self._log_end):
+            return f"the log was rolled back: it ends at entry {log.last_index}, but had reached {self._log_end.entry}"
         return ""
 
     def _was_copied(self) -> bool:
-        """Whether the folder was copied as a whole since the last start."""
-        return self._in_file == self._noted.number > 0 and self._is_another_file()
+        """Return whether the whole data directory was replaced by a copy since the last start."""
+        return self._in_file == self._record.number > 0 and self._is_another_file()
 
     def _is_another_file(self) -> bool:
-        before, now = self._noted.stamp, stamp_of(self._path)
+        before, now = self._record.stamp, stamp_of(self._path)
         if before is None or now is None:
             return False
         if before.inode != now.inode:
             return True
-        # Another owner or mode, or one more hard link, explains the new ctime.
+        # A changed owner, mode or hard link count explains a new ctime.
         return before.ctime_ns != now.ctime_ns and before == msgspec.structs.replace(now, ctime_ns=before.ctime_ns)
 
     def check(self, log: LogStore, full_nodes: Collection[NodeId]) -> None:
-        """Find out whether an existing log may lack votes or entries. `full_nodes`: all that may be voters."""
-        then = "This node helps to elect a leader once it has heard from all other voters"
+        """Mark `log` as possibly missing votes or entries if it was, or may have been, restored from a backup.
+
+        `full_nodes` are all the nodes that may be voters.
+        """
+        consequence = "This node helps to elect a leader once it has reached all other voters"
         if why := self.why_older(log):
-            _log.warning("%s. %s", why, then)
-            log.doubt([node.digest for node in full_nodes], self._reached.term)
+            _log.warning("%s. %s", why, consequence)
+            log.doubt([node.digest for node in full_nodes], self._log_end.term)
         elif log.start == self.last and log.is_whole() and self._was_copied():
-            _log.warning("the data folder was copied, and may be an older copy. %s", then)
-            log.doubt((), self._reached.term)
+            _log.warning("the data directory was copied, and may be an outdated backup. %s", consequence)
+            log.doubt((), self._log_end.term)
 
     def begin(self, log: LogStore | None = None) -> None:
-        """Note the number of this start everywhere. StoreFull, StoreError."""
-        if log is not None:  # first and durably, since a lower number means that it is an older copy
+        """Record the current incarnation number in the log, `node.start` and state.sqlite.
+
+        Raises StoreError if the log or state.sqlite cannot be written.
+        """
+        if log is not None:  # first and durably, because a lower number in the log would look like a rollback
             log.begin_start(self.number, self._end_path)
         try:
             _write(self._path, self.number)
         except OSError as error:  # the other files have the number
-            _log.warning("%s cannot be written: %s", self._path, error)
-        noted = _Noted(self.number, stamp_of(self._path))
-        self._state.put(DOCUMENT, msgspec.msgpack.encode(noted))
+            _log.warning("cannot write %s: %s", self._path, error)
+        record = _StartRecord(self.number, stamp_of(self._path))
+        self._state.put(DOCUMENT, msgspec.msgpack.encode(record))
 
 
 def stamp_of(path: Path) -> _Stamp | None:
-    """None: the file system gives files other numbers each time it is mounted."""
+    """Return the attributes that distinguish the file at `path` from a copy of it.
+
+    Returns None if the file is inaccessible, or if its file system does not preserve them across mounts.
+    """
     try:
-        facts = path.stat()
-        if facts.st_dev in devices_without_ctime(path):
+        stat_result = path.stat()
+        if stat_result.st_dev in devices_without_ctime(path):
             return None
     except OSError:
         return None
-    return _Stamp(facts.st_ino, facts.st_ctime_ns, facts.st_nlink, facts.st_uid, facts.st_gid, facts.st_mode)
+    return _Stamp(
+        stat_result.st_ino,
+        stat_result.st_ctime_ns,
+        stat_result.st_nlink,
+        stat_result.st_uid,
+        stat_result.st_gid,
+        stat_result.st_mode,
+    )
 
 
 def _read(path: Path) -> int:
-    """The number in the file; 0 if it is missing or damaged."""
+    """Return the incarnation number stored in the file, or 0 if the file is missing or damaged."""
     try:
         data = content_of(path, _CHECK_BYTES + _NUMBER_BYTES)
     except OSError:
@@ -155,7 +182,10 @@ def _read(path: Path) -> int:
 
 
 def _write(path: Path, number: int) -> None:
-    """Make the file anew, so that no other one looks like it. Without a sync: if it is lost, it says nothing."""
+    """Write `number` to a newly created file at `path`, so that its inode and ctime differ from those of any backup.
+
+    The file is not fsynced, because a lost file is never mistaken for a rollback.
+    """
     data, new = number.to_bytes(_NUMBER_BYTES, "big"), path.with_suffix(".new")
     new.unlink(missing_ok=True)
     file = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)

@@ -1,12 +1,12 @@
-"""A witness: a vault that votes, so that two full nodes can store while one of them is away.
+"""The witness: a vault that votes, so that a cluster with two full nodes accepts writes while one of them is offline.
 
-A witness acknowledges an entry only when it has all of its sealed bytes on disk, and forgets only what every full voter
-has. So whatever was acknowledged by one full node and the witness can still be given to the other full node, even if
-the first one never returns. Its log is that of any voter, but it has no catalog, and the data of its entries is sealed
-(`EntrySealer`). If there is no room for more entries, it takes none, but still votes.
+A witness acknowledges an entry only when it has the whole entry on disk, and compacts only entries that every voting
+full node has. Whatever one full node and the witness acknowledged can thus still reach the other full node, even if the
+first never returns. The witness has the same log as any voter, but no catalog, and the data of its entries is encrypted
+(`EntrySealer`). If it has no space for more entries, it accepts none but still votes.
 
-It leads only to bring a full node up to date, and hands over at once. Other nodes can usually win an election before it
-tries (`RaftSettings.election_delay_s`).
+It becomes leader only to bring a full node up to date, and then transfers leadership immediately. Its elections are
+delayed, so that another node usually wins first (`RaftSettings.election_delay_s`).
 """
 
 from __future__ import annotations
@@ -48,42 +48,43 @@ from dfs_core.replication.log.start_counter import StartCounter, waits_for
 from dfs_core.store.node_state import NodeState
 
 LOG_NAME = "witness.sqlite"
-DOCUMENT = "witness"  # the generation of its log
-LOG_BYTES_MAX = GIB  # while a full node is away; then stores fail, and nothing is lost
-SPARE_BYTES = 32 * MIB  # left on the disk, for votes and for entries under way
+DOCUMENT = "witness"  # the name under which the node's state records the generation of the log
+LOG_BYTES_MAX = GIB  # the log grows while a full node is offline; at this size uploads fail, but nothing is lost
+SPARE_BYTES = 32 * MIB  # kept free on the disk, for votes and for entries in flight
 ELECTION_DELAY_S = 1.5
-LOOK_S = 0.2
+CHECK_INTERVAL_S = 0.2
 TRIM_S = 5.0
-TRIM_ENTRIES = 512  # in one transaction
-ASK_TIMEOUT_S = 3.0
+TRIM_ENTRIES = 512  # deleted per transaction
+REQUEST_TIMEOUT_S = 3.0
 _log = logging.getLogger(__name__)
 
 
 def does_not_vote(node: NodeId, error: BaseException) -> str:
-    """For people: what is wrong with a witness, and what to do."""
+    """Return the message, with advice for the user, that the witness `node` has stopped voting because of `error`."""
     return advised(f"this witness does not vote: {error}. It keeps its chunks", LET_ANOTHER_VOTE(node=node.short))
 
 
 class UnusableLog:
-    """What a vault tells others of its log if it has voted and cannot open the log any more.
+    """A stand-in for the log of a witness that has voted before but can no longer open its log.
 
-    It does not vote, so it may have forgotten its votes. Without this, others would take it for a restored disk.
+    It reports the log as incomplete, which is harmless because the witness no longer votes. Otherwise peers would see
+    that the log has regressed and mistake the node for a restored disk image.
     """
 
     term = last_index = 0
 
     def is_whole(self) -> bool:
-        """As `LogStore.is_whole`."""
+        """Return False, since the log lacks entries that this node has acknowledged."""
         return False
 
 
 def has_voted(folder: Path, state: NodeState) -> bool:
-    """Whether this vault has ever opened a log, which may be lost by now. Blocks."""
+    """Return whether this vault has ever had a witness log, even if that log is now lost. Does blocking I/O."""
     return state.get(DOCUMENT) is not None or (folder / LOG_NAME).exists()
 
 
 class EntrySealer:
-    """On a full node: entries leave for a witness sealed, and are opened when they come back from one."""
+    """Encrypts the log entries that a full node sends to a witness, and decrypts those that it receives from one."""
 
     def __init__(
         self,
@@ -93,18 +94,24 @@ class EntrySealer:
         ahead: Callable[[], Sequence[ClusterSecrets]],
         is_vault: Callable[[bytes], bool],
     ) -> None:
-        """`ahead()`: secrets of a part of the log that this node lacks. `is_vault(node)`: it must not read the log."""
-        self._cluster, self._secrets, self._ahead, self.is_vault = cluster, secrets, ahead, is_vault
+        """`newer_secrets` returns secrets of epochs that this node's log has not reached yet, which are tried too.
+
+        `is_vault` returns whether a node is a vault, and so must not be able to read the log.
+        """
+        self._cluster, self._secrets, self._newer_secrets, self.is_vault = cluster, secrets, ahead, is_vault
 
     def outgoing(self, to: bytes, message: RaftMessage) -> RaftMessage:
-        """The message as `to` may have it."""
-        return self._changed(to, message, self._seal)
+        """Return `message` with its entries encrypted if `to` is a vault, and unchanged otherwise."""
+        return self._map_entries(to, message, self._seal)
 
     def incoming(self, sender: bytes, message: RaftMessage) -> RaftMessage:
-        """The message in clear. SealBroken: a secret is missing here, or an entry was changed."""
-        return self._changed(sender, message, self._open)
+        """Return `message` with its entries decrypted if `sender` is a vault, and unchanged otherwise.
 
-    def _changed(self, other: bytes, message: RaftMessage, change: Callable[[LogEntry], bytes]) -> RaftMessage:
+        Raises SealBroken if this node lacks the secret or an entry was tampered with.
+        """
+        return self._map_entries(sender, message, self._open)
+
+    def _map_entries(self, other: bytes, message: RaftMessage, change: Callable[[LogEntry], bytes]) -> RaftMessage:
         if not isinstance(message, AppendEntries) or not message.entries or not self.is_vault(other):
             return message
         entries = [
@@ -119,16 +126,16 @@ class EntrySealer:
         )
 
     def _open(self, entry: LogEntry) -> bytes:
-        for secrets in (self._secrets(), *self._ahead()):
+        for secrets in (self._secrets(), *self._newer_secrets()):
             with suppress(SealBroken):
                 return open_log_entry(
                     entry.data, secrets=secrets, cluster_id=self._cluster, index=entry.index, term=entry.term
                 )
-        raise SealBroken(f"entry {entry.index} of the log does not open with any secret of this node")
+        raise SealBroken(f"cannot decrypt log entry {entry.index} with any secret of this node")
 
 
 class _NoCatalog:
-    """In place of the catalog: committed entries have no effect here."""
+    """The stub state machine of a witness: applying entries only advances the applied index."""
 
     def __init__(self, applied_index: int) -> None:
         self.applied_index = applied_index
@@ -142,7 +149,7 @@ class _NoCatalog:
 
 
 class Witness:
-    """The log of a vault that votes."""
+    """The Raft voter on a witness vault: keeps an encrypted log, votes, and compacts the log."""
 
     def __init__(
         self,
@@ -154,14 +161,18 @@ class Witness:
         random: Random,
         settings: RaftSettings,
     ) -> None:
-        """Open the log. Blocks. StoreFull: try again. StoreError: it may have forgotten votes, and must not vote."""
+        """Open the witness log. Does blocking I/O.
+
+        Raises StoreFull if the disk is full, in which case the caller may retry. Raises another StoreError if the log
+        is lost or damaged; the witness may then have lost votes and must not vote again.
+        """
         self._node, self._members, self._peers = context.node, context.members, context.peers
         self._clock, self._state, self._random = context.clock, state, random
         self._settings = replace(settings, election_delay_s=ELECTION_DELAY_S * settings.election_timeout_s_max)
-        self._folder, self._trouble = folder, ""
+        self._data_dir, self._error = folder, ""
         lost = StoreError("its log is lost")
         is_new = not (folder / LOG_NAME).exists()
-        if is_new and has_voted(folder, state):  # a new one would lack the votes
+        if is_new and has_voted(folder, state):  # a new log would lack the earlier votes
             raise lost
         self.log = LogStore(folder / LOG_NAME)
         try:
@@ -174,23 +185,25 @@ class Witness:
             self.log.close()
             raise
         self._disk_is_full = False
-        self._forgetting = WitnessCompaction()
-        self._moved = asyncio.Event()  # to another generation of the log
+        self._compaction = WitnessCompaction()
+        self._members_changed = (
+            asyncio.Event()
+        )  # set when the member list changes, since the log generation may have changed
         self._wanted: SnapshotWanted | None = None
-        self._asked_at = -TRIM_S
+        self._queried_at = -TRIM_S
         self._catalog, self._consensus = _NoCatalog(0), None  # type: tuple[_NoCatalog, Consensus | None]
-        context.members.listen(self._changed)
+        context.members.listen(self._on_members_changed)
 
-    def _changed(self, known: MembersKnown) -> None:
-        self._moved.set()
+    def _on_members_changed(self, known: MembersKnown) -> None:
+        self._members_changed.set()
 
     def receive(self, sender: NodeId, message: RaftMessage) -> None:
-        """Process a Raft message of a full node."""
+        """Process a Raft message from a full node."""
         if self._consensus is not None:
             self._consensus.receive(sender, message, has_room=not self._is_full)
 
     def receive_passed(self, passed: PassEntries) -> None:
-        """Process entries that a full node passes on."""
+        """Process log entries that a full node has forwarded on behalf of the leader."""
         if self._consensus is not None:
             self._consensus.receive_passed(passed, has_room=not self._is_full)
 
@@ -200,47 +213,50 @@ class Witness:
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
-        """As far as this witness has read the log; empty while it does not vote."""
+        """The voters according to this witness's log, or an empty tuple while the witness is not running."""
         return tuple(map(NodeId, self._consensus.configuration.voters)) if self._consensus is not None else ()
 
     def alarm(self) -> list[str]:
-        """Why this witness does not vote, or soon takes no more."""
-        if self._trouble:
-            return [self._trouble] if self._node in self._members.layout.witnesses else []
+        """Return an alarm message if this witness is not voting or its log is filling up, else an empty list."""
+        if self._error:
+            return [self._error] if self._node in self._members.layout.witnesses else []
         if self._consensus is not None and self._consensus.leader is None:
             return [*filter(None, [waits_for(self._consensus.awaited_voters())])]
         if self._is_full or self.log.size_bytes > LOG_BYTES_MAX // 2:
             fact = (
-                f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is away. From "
-                f"{LOG_BYTES_MAX >> 20} MiB on, or with a full disk, nothing can be stored until that node is back"
+                f"this witness keeps {self.log.size_bytes >> 20} MiB of log for a full node that is offline. At "
+                f"{LOG_BYTES_MAX >> 20} MiB, or if the disk is full, nothing can be stored until that node is back"
             )
             return [advised(fact, START(it="it"))]
         return []
 
     async def run(self) -> None:
-        """Vote for ever, or until the log cannot be used: then `alarm` says so, and the vault goes on."""
+        """Take part in Raft until cancelled or until the log becomes unusable.
+
+        In the latter case `alarm` reports the error, and the vault keeps running without voting.
+        """
         try:
             await self._vote()
         except* StoreError as failed:
             error: BaseException = failed
             while isinstance(error, BaseExceptionGroup):
                 error = error.exceptions[0]
-            self._trouble = does_not_vote(self._node, error)
-            _log.error("%s", self._trouble)
+            self._error = does_not_vote(self._node, error)
+            _log.error("%s", self._error)
         finally:
             self._consensus = None
 
     async def _vote(self) -> None:
-        """A forced recovery begins another log, and this one then begins anew, too."""
+        """Run Raft, and restart it with an empty log whenever a forced recovery starts a new log generation."""
         while True:
             generation = self._generation()
-            await self._once_there_is_room(generation)
-            consensus = self._consensus = self._seat()
+            await self._begin_when_disk_has_space(generation)
+            consensus = self._consensus = self._new_consensus()
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(consensus.run()), group.create_task(self._look_after(consensus))]
+                tasks = [group.create_task(consensus.run()), group.create_task(self._maintain(consensus))]
                 while self._generation() == generation:
-                    self._moved.clear()
-                    await self._moved.wait()
+                    self._members_changed.clear()
+                    await self._members_changed.wait()
                 for task in tasks:
                     task.cancel()
 
@@ -248,12 +264,12 @@ class Witness:
         known = self._members.known
         return b"%d %s" % (known.generation, known.generation_id.hex().encode())
 
-    async def _once_there_is_room(self, generation: bytes) -> None:
+    async def _begin_when_disk_has_space(self, generation: bytes) -> None:
         while True:
             try:
                 return await asyncio.to_thread(self._begin, generation)
             except StoreFull as error:
-                _log.warning("this witness votes as soon as there is disk space: %s", error)
+                _log.warning("this witness cannot vote until there is free disk space: %s", error)
             await self._clock.sleep(FULL_WAIT_S)
 
     def _begin(self, generation: bytes) -> None:
@@ -261,8 +277,8 @@ class Witness:
             self.log.install(SnapshotPlace(0, 0, Configuration(), 0))  # keeps the term, in which it may have voted
         self._state.put(DOCUMENT, generation)
 
-    def _seat(self) -> Consensus:
-        self._catalog, self._forgetting = _NoCatalog(self.log.first_index - 1), WitnessCompaction()
+    def _new_consensus(self) -> Consensus:
+        self._catalog, self._compaction = _NoCatalog(self.log.first_index - 1), WitnessCompaction()
         return Consensus(
             node=self._node,
             log=self.log,
@@ -275,61 +291,65 @@ class Witness:
             snapshots=self,
         )
 
-    # -- looking after the log
+    # -- log maintenance
 
-    async def _look_after(self, consensus: Consensus) -> None:
+    async def _maintain(self, consensus: Consensus) -> None:
         while True:
-            await self._clock.sleep(LOOK_S)
+            await self._clock.sleep(CHECK_INTERVAL_S)
             if consensus.leads:
-                self._hand_over(consensus)
-            elif self._clock.now() - self._asked_at >= (LOOK_S if self._wanted else TRIM_S):
-                self._asked_at = self._clock.now()
-                self._disk_is_full = (await asyncio.to_thread(shutil.disk_usage, self._folder)).free < SPARE_BYTES
+                self._transfer_leadership(consensus)
+            elif self._clock.now() - self._queried_at >= (CHECK_INTERVAL_S if self._wanted else TRIM_S):
+                self._queried_at = self._clock.now()
+                self._disk_is_full = (await asyncio.to_thread(shutil.disk_usage, self._data_dir)).free < SPARE_BYTES
                 try:
-                    await self._ask(consensus)
-                except DfsError as error:  # the leader does not know, or the disk is full: try again
-                    _log.debug("the log of this witness stays as it is: %s", error)
+                    await self._compact(consensus)
+                except DfsError as error:  # the leader did not respond or the disk is full: retry later
+                    _log.debug("cannot compact the witness log now: %s", error)
 
-    def _hand_over(self, consensus: Consensus) -> None:
-        """Let the full voter lead that has most of the log. Raft waits until it has all of it."""
+    def _transfer_leadership(self, consensus: Consensus) -> None:
+        """Transfer leadership to the reachable voter with the longest log. Raft first brings that voter up to date."""
         alive, voters = self._peers.alive(), consensus.configuration.voters
         others = [each for each in consensus.followers() if each.node in voters and NodeId(each.node) in alive]
         if others:
             with suppress(NotLeader, InvalidInput):
                 consensus.transfer_leadership(NodeId(max(others, key=lambda each: each.match_index).node))
 
-    async def _ask(self, consensus: Consensus) -> None:
-        """Forget what every full voter has, or begin after it if the leader no longer has the entries before."""
+    async def _compact(self, consensus: Consensus) -> None:
+        """Query the leader for the log position that every voting full node has, and compact the log up to there.
+
+        If this witness needs entries that the leader has already compacted, restart the log at that position instead.
+        """
         leader = consensus.leader
         if leader is None:
             return
-        committed = consensus.commit_index  # before the question: leaders of 0.5.0 also count what is not committed
-        told = await self._peers.call(leader, AskLogPlace(), timeout_s=ASK_TIMEOUT_S)
-        assert isinstance(told, LogPlace)
+        # Read before the request, since a 0.5.0 leader also reports uncommitted entries
+        committed = consensus.commit_index
+        place = await self._peers.call(leader, AskLogPlace(), timeout_s=REQUEST_TIMEOUT_S)
+        assert isinstance(place, LogPlace)
         wanted = self._wanted
-        if wanted is not None and told.index >= wanted.index:
-            voting = Configuration.of(told.voters, told.learners)
+        if wanted is not None and place.index >= wanted.index:
+            voting = Configuration.of(place.voters, place.learners)
             self._wanted = None
-            consensus.take_snapshot(SnapshotPlace(told.index, told.term, voting, told.configuration_index))
+            consensus.take_snapshot(SnapshotPlace(place.index, place.term, voting, place.configuration_index))
             return
-        self._forgetting.hear(leader.digest, min(told.leader_index, committed))
+        self._compaction.hear(leader.digest, min(place.leader_index, committed))
         full = consensus.possible_voters() - {self._node.digest}
-        index = min(self._forgetting.last(full, told.index), self._catalog.applied_index)
+        index = min(self._compaction.last(full, place.index), self._catalog.applied_index)
         if index >= self.log.first_index:
             consensus.compact(index)
             while self.log.first_index <= index:
                 await asyncio.to_thread(self.log.cut, min(index, self.log.first_index + TRIM_ENTRIES))
 
-    # -- what `Consensus` asks of snapshots: their place in the log is enough
+    # -- the `Snapshots` protocol: a witness needs only a snapshot's log position
 
     def want(self, wanted: SnapshotWanted) -> None:
-        """The leader no longer has the next entries."""
+        """Record that the leader has compacted entries that this witness needs, so the log must restart after them."""
         self._wanted = wanted
 
     def install(self, place: SnapshotPlace) -> None:
-        """Begin the log after `place`. Blocks."""
+        """Restart the log after the position `place`. Does blocking I/O."""
         self.log.install(place)
         self._catalog.applied_index = place.index
 
     def installed(self) -> None:
-        """Nobody else has to know."""
+        """Do nothing, since no other component of a witness depends on the log."""

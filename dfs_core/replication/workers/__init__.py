@@ -1,1 +1,3 @@
-"""Background behaviours, each with `step` and `wait`."""
+"""Background workers for repair, scrub, garbage collection and other maintenance. `worker.py` defines their
+interface.
+"""

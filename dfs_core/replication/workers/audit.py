@@ -1,18 +1,18 @@
-"""The leader's audit: compares the inventories of all nodes with the catalog, and tells nodes which copies are missing.
+"""The leader's audit (anti-entropy): compare every node's inventory with the catalog, and report missing copies.
 
-For each bucket, the catalog and the layout say which chunks each node should hold, and its inventory has a sum of those
-that it holds. If the sums differ, the lists are compared (`model/health.py`); a list is known without a request if the
-sum is still that of an earlier layout. A bucket is checked when its references,
-an inventory, the layout or the reachable nodes have changed, after a change of leadership, and some time after nodes
-were told to act. An idle cluster therefore needs one small request to each node every second, and a dead node one pass
-through all references, in steps of `STEP_CHUNKS`.
+For each partition, the catalog and the layout determine which chunks each node should hold, and the node's inventory
+has a checksum of the chunks that it does hold. If the checksums differ, the chunk lists are compared
+(`model/health.py`). No list is requested from a node whose checksum still matches an earlier layout. A partition is
+checked when its references, an inventory, the layout or the set of reachable nodes changes, after a leader change, and
+some time after nodes were notified about it. An idle cluster therefore costs one small request per node and second, and
+a dead node costs one pass over all references, in steps of `STEP_CHUNKS`.
 
-The audit only advises. Nodes fetch missing chunks themselves, and delete misplaced ones only after all holders have
-confirmed theirs. It may therefore be wrong, late, or run on two nodes. Copies of a store in progress do not count as
-missing, since a changed bucket is checked only after `SETTLE_S`.
+The audit is only advisory. Nodes fetch missing chunks themselves, and delete a misplaced copy only after all holders
+have confirmed theirs. It is therefore safe for the audit to be wrong or late, or to run on two nodes. The copies of an
+upload in progress do not count as missing, because a changed partition is checked only after `SETTLE_S`.
 
-The results are summed up for `health`. Lists of single chunks (`short`, `unknown`) are limited; buckets that did not
-fit are checked again when there is space.
+The results are aggregated for `health`. The lists of individual chunks (`under_replicated`, `orphans`) are limited in
+size; a partition that did not fit is checked again when there is space.
 """
 
 from __future__ import annotations
@@ -46,25 +46,26 @@ from dfs_core.replication.workers.worker import WorkerStats
 from dfs_core.util.format import escaped
 from dfs_core.util.rate import Rate
 
-AGAIN_S = 8.0  # until a notice is repeated; doubled each time
+AGAIN_S = 8.0  # the delay before a notice is first repeated; it doubles each time
 
-REPEAT_S = 60.0  # the longest time between repetitions
+REPEAT_S = 60.0  # the longest delay between repeats
 
-TOLD_MAX = 131_072  # about 30 MB
+SENT_MAX = 131_072  # sent notices that are remembered: about 30 MB
 
-TELL_TIMEOUT_S = 5.0
+NOTIFY_TIMEOUT_S = 5.0
 
 _COPIES_MAX = 255
 
 
 Own = Callable[[Message], Awaitable[None]]
 
-_OWED = -1
-_Told = tuple[NodeId, bytes, int]  # the node, the chunk, and the copies with which it is released there, or _OWED
+_MISSING = -1
+# The node, the chunk, and either _MISSING or, for a surplus copy, the chunk's target number of copies.
+_NoticeKey = tuple[NodeId, bytes, int]
 
 
-class _Telling(NamedTuple):
-    """When a notice was sent, to which start of the node, for which layout, and when to repeat it."""
+class _SentNotice(NamedTuple):
+    """The record of a sent notice: when, to which incarnation of the node, for which layout, and the repeat delay."""
 
     at: float
     nonce: bytes
@@ -73,11 +74,11 @@ class _Telling(NamedTuple):
 
 
 class Notices:
-    """Tells holders which chunks they should fetch, and which they may release.
+    """Notifies nodes of the chunks that they should fetch and of the surplus copies that they may delete.
 
-    Holders store notices on disk, so one is usually enough. It is repeated after `AGAIN_S`, then less and less often,
-    and at once after a restart of the node or a layout change, because a node with an older layout may bring a released
-    copy back. The memory for sent notices is limited.
+    Nodes save missing chunks on disk, so one notice is usually enough. It is repeated after `AGAIN_S`, then at growing
+    intervals. It is repeated immediately after the node restarts or the layout changes, because a node with an older
+    layout may bring a deleted copy back. At most `SENT_MAX` sent notices are remembered.
     """
 
     def __init__(
@@ -89,94 +90,96 @@ class Notices:
         condemned_at: Callable[[], int],
         chooses_copies: Callable[[], bool] = bool,
     ) -> None:
-        """`own` handles notices for this node. `nonce` changes with each start of a node.
+        """`own` handles the notices addressed to this node. `nonce(node)` returns a value that changes when `node`
+        restarts.
 
-        `condemned_at()`: the newest verdict that this node has applied. A holder that has carried it out has carried
-        out all. `chooses_copies()`: whether any folder has a number of copies of its own.
+        `condemned_at()` returns the log index of the newest deletion record that this node has applied; a holder that
+        has processed that record has processed all earlier ones. `has_folder_copies()` returns whether any folder
+        overrides the cluster's number of copies.
         """
         self._node, self._peers, self._clock = context.node, context.peers, context.clock
         self._own, self._nonce, self._condemned_at = own, nonce, condemned_at
         self.chooses_copies = chooses_copies
-        self._told: OrderedDict[_Told, _Telling] = OrderedDict()
+        self._sent: OrderedDict[_NoticeKey, _SentNotice] = OrderedDict()
         self._revision = 0
 
     def forget(self) -> None:
-        """Forget all notices, as a new leader."""
-        self._told.clear()
+        """Forget which notices were sent, so that all are sent again. Call it when this node becomes leader."""
+        self._sent.clear()
 
     async def tell(self, advice: Sequence[RepairAdvice], revision: int) -> frozenset[NodeId]:
-        """Send all new notices. Returns the nodes that did not answer; the next check tries again."""
-        owed: dict[NodeId, dict[bytes, int]] = {}
+        """Send the notices in `advice` that are new or due for a repeat. Return the nodes that did not respond."""
+        missing: dict[NodeId, dict[bytes, int]] = {}
         released: dict[NodeId, list[tuple[bytes, int]]] = {}
         for each in advice:
             for node, chunks in each.owed.items():
-                owed.setdefault(node, {}).update(chunks)
+                missing.setdefault(node, {}).update(chunks)
             for node, surplus in each.released.items():
                 released.setdefault(node, []).extend(surplus)
         self._revision = revision
-        told = await asyncio.gather(
-            *(self._owe(node, owed[node]) for node in sorted(owed)),
-            *(self._release(node, released[node]) for node in sorted(released)),
+        results = await asyncio.gather(
+            *(self._send_missing(node, missing[node]) for node in sorted(missing)),
+            *(self._send_surplus(node, released[node]) for node in sorted(released)),
         )
         return frozenset(
-            node for node, heard in zip((*sorted(owed), *sorted(released)), told, strict=True) if not heard
+            node for node, ok in zip((*sorted(missing), *sorted(released)), results, strict=True) if not ok
         )
 
-    async def _owe(self, node: NodeId, chunks: dict[bytes, int]) -> bool:
-        fresh = [address for address in chunks if self._is_new((node, address, _OWED))]
+    async def _send_missing(self, node: NodeId, chunks: dict[bytes, int]) -> bool:
+        fresh = [address for address in chunks if self._is_new((node, address, _MISSING))]
         fresh.sort(key=lambda address: (chunks[address], address))  # fewest copies first
         for start in range(0, len(fresh), OWE_CHUNKS_MAX):
             part = fresh[start : start + OWE_CHUNKS_MAX]
             copies = bytes(min(chunks[address], _COPIES_MAX) for address in part)
-            if not await self._say(node, OweChunks(b"".join(part), copies, self._revision)):
+            if not await self._deliver(node, OweChunks(b"".join(part), copies, self._revision)):
                 return False
-            self._note((node, address, _OWED) for address in part)
+            self._record_sent((node, address, _MISSING) for address in part)
         return True
 
-    async def _release(self, node: NodeId, chunks: Sequence[tuple[bytes, int]]) -> bool:
+    async def _send_surplus(self, node: NodeId, chunks: Sequence[tuple[bytes, int]]) -> bool:
         fresh = [chunk for chunk in chunks if self._is_new((node, *chunk))]
         for start in range(0, len(fresh), OWE_CHUNKS_MAX):
             part = fresh[start : start + OWE_CHUNKS_MAX]
             copies = bytes(each for _, each in part) if self.chooses_copies() else b""
             addresses = b"".join(address for address, _ in part)
-            if not await self._say(node, ReleaseChunks(addresses, self._revision, self._condemned_at(), copies)):
+            if not await self._deliver(node, ReleaseChunks(addresses, self._revision, self._condemned_at(), copies)):
                 return False
-            self._note((node, *chunk) for chunk in part)
+            self._record_sent((node, *chunk) for chunk in part)
         return True
 
-    async def _say(self, node: NodeId, message: Message) -> bool:
+    async def _deliver(self, node: NodeId, message: Message) -> bool:
         try:
             if node == self._node:
                 await self._own(message)
                 return True
-            await self._peers.call(node, message, timeout_s=TELL_TIMEOUT_S)
+            await self._peers.call(node, message, timeout_s=NOTIFY_TIMEOUT_S)
         except DfsError:
             return False
         return True
 
-    def _is_new(self, told: _Told) -> bool:
-        known = self._told.get(told)
-        if known is None or known[1:3] != (self._nonce(told[0]), self._revision):
+    def _is_new(self, key: _NoticeKey) -> bool:
+        known = self._sent.get(key)
+        if known is None or known[1:3] != (self._nonce(key[0]), self._revision):
             return True
         return self._clock.now() - known.at >= known.wait_s
 
     def again_s(self, advice: RepairAdvice) -> float:
-        """The time until the first of these notices should be repeated."""
-        told = [(node, address, _OWED) for node, chunks in advice.owed.items() for address, _ in chunks]
-        told += [(node, *chunk) for node, chunks in advice.released.items() for chunk in chunks]
-        known = [self._told[each] for each in told if each in self._told]
+        """Return the number of seconds until the first of the notices in `advice` is due for a repeat."""
+        keys = [(node, address, _MISSING) for node, chunks in advice.owed.items() for address, _ in chunks]
+        keys += [(node, *chunk) for node, chunks in advice.released.items() for chunk in chunks]
+        known = [self._sent[each] for each in keys if each in self._sent]
         return min((max(0.0, each.at + each.wait_s - self._clock.now()) for each in known), default=AGAIN_S)
 
-    def _note(self, notices: Iterable[_Told]) -> None:
+    def _record_sent(self, notices: Iterable[_NoticeKey]) -> None:
         now = self._clock.now()
-        for told in notices:
-            before, nonce = self._told.pop(told, None), self._nonce(told[0])
+        for key in notices:
+            before, nonce = self._sent.pop(key, None), self._nonce(key[0])
             wait_s = AGAIN_S
             if before is not None and before[1:3] == (nonce, self._revision) and now - before.at < 2 * before.wait_s:
                 wait_s = min(2 * before.wait_s, REPEAT_S)
-            self._told[told] = _Telling(now, nonce, self._revision, wait_s)
-        while len(self._told) > TOLD_MAX:
-            self._told.popitem(last=False)
+            self._sent[key] = _SentNotice(now, nonce, self._revision, wait_s)
+        while len(self._sent) > SENT_MAX:
+            self._sent.popitem(last=False)
 
 
 _ALL = frozenset(range(BUCKET_COUNT))
@@ -184,27 +187,26 @@ _ALL = frozenset(range(BUCKET_COUNT))
 
 PULL_S = 1.0
 
-RETRY_S = 5.0  # until a node that did not answer is tried again
+RETRY_S = 5.0  # the delay before retrying a node that did not respond
 
-SETTLE_S = 2.0  # the last copies of a store may arrive after its commit
+SETTLE_S = 2.0  # the delay before a changed partition is checked: an upload's last copies may follow its commit
 
-LATE_S = 2 * UNSYNCED_S  # holders begin to sync them within UNSYNCED_S
+LATE_S = 2 * UNSYNCED_S  # the grace period for deferred fsyncs, which holders start within UNSYNCED_S
 
-AWAIT_S = 10.0  # for the report of a node that came up; then buckets are checked without it
+AWAIT_S = 10.0  # how long to wait for the inventory of a node that came up, before checking without it
 
 STEP_CHUNKS = 4096  # references checked in one step: about 50 ms in a thread
 
 STEP_RUNS = 64  # catalog queries in one step
 
-STEP_LISTS = 64  # buckets whose lists are requested in one step
+STEP_LISTS = 64  # partitions whose chunk lists are requested in one step
 
-ITEMS_MAX = (
-    65_536  # chunks remembered by address: those with too few copies, as many unknown ones, and without any copy
-)
+# The limit for each kind of chunk that is remembered by address: under-replicated, orphaned, and without any copy.
+ITEMS_MAX = 65_536
 
 
 class Audit:
-    """The worker. Its results are empty unless this node leads."""
+    """The worker that compares the nodes' inventories with the catalog. It has results only on the leader."""
 
     name = "audit"
 
@@ -219,69 +221,70 @@ class Audit:
         without_space: Callable[[], Collection[NodeId]] = tuple,
         spares: Callable[[], frozenset[NodeId]] = frozenset,
     ) -> None:
-        """`touched()`: buckets whose references have changed since the last call. `audited` is called after each step.
+        """`touched()` returns the partitions whose references have changed since it was last called.
 
-        `without_space()`: the nodes that have none for chunks. `spares()`: those that keep surplus copies for now.
+        `audited` is called after each step. `without_space()` returns the nodes that have no free space for chunks.
+        `keeping_surplus()` returns the nodes that should keep their surplus copies for now.
         """
         self._node, self._consensus, self._catalog = context.node, context.consensus, context.catalog
         self._members, self._peers, self._clock = context.members, context.peers, context.clock
         self._touched, self._reports, self._notices = touched, reports, notices
         self._audited, self._without_space = audited, without_space
-        self._spares, self._spared = spares, spares()
+        self._keeping_surplus, self._surplus_keepers = spares, spares()
         self.figures = WorkerStats()
-        self._term = 0  # the term of the results below; 0: none
-        self._forget()
+        self._term = 0  # the Raft term that the results belong to; 0 if there are none
+        self._reset()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._findings: dict[int, Finding] = {}
-        self._reported_at: dict[tuple[int, NodeId], int] = {}  # reported chunks when copies were found missing
+        self._reported_at: dict[tuple[int, NodeId], int] = {}  # a node's chunk count when it was found lacking
         self._due: dict[int, float] = {}
-        self._stored_at: dict[int, float] = {}  # when the references of a bucket changed
-        self._unlooked = set(range(BUCKET_COUNT))
-        self._complete: dict[int, Layout] = {}  # the last layout with which each bucket was complete
-        self._cut: set[int] = set()  # buckets whose lists did not fit
-        self._items = self._bare = 0  # listed chunks; `_bare`: those without any copy
+        self._stored_at: dict[int, float] = {}  # when the references of each partition last changed
+        self._unchecked = set(range(BUCKET_COUNT))
+        self._complete: dict[int, Layout] = {}  # the last layout under which each partition was complete
+        self._truncated: set[int] = set()  # partitions whose chunk lists were truncated
+        self._items = self._copyless = 0  # chunks listed by address, with and without any copy
         self._seen_at: dict[NodeId, float] = {}  # when each node became reachable
         self._counting: tuple[NodeId, ...] = ()  # the nodes whose copies count
-        self._layout = self._members.layout  # of the last pull, used for all results
+        self._layout = self._members.layout  # as of the last pull; all results refer to it
         self._next_pull = 0.0
         self._cursor = 0
-        self._stored = False  # whether there is a file; read only while there are fewer nodes than wanted copies
-        self._single: Sequence[str] = ()  # folders that want one copy
+        self._has_files = False  # whether any file exists; updated only while there are fewer nodes than copies
+        self._single_copy_folders: Sequence[str] = ()  # folders that are set to one copy
         self._reports.forget()
         self._notices.forget()
 
     # -- the worker
 
     async def step(self) -> bool:
-        """Request new reports, and check the next few buckets. False: none is due."""
+        """Pull new inventory reports and check the next few partitions. Return whether more are due immediately."""
         if not self._consensus.leads:
             self._term = 0
-            self.figures.waiting, self.figures.detail = 0, "the leader audits"
+            self.figures.waiting, self.figures.detail = 0, "runs on the leader"
             return False
         if self._term != self._consensus.term:
             self._term = self._consensus.term
-            self._forget()
+            self._reset()
             self._touched()
         if self._clock.now() >= self._next_pull:
             self._next_pull = self._clock.now() + PULL_S
             await self._pull()
-        before, self._spared = self._spared, self._spares()
-        if before - self._spared:
+        before, self._surplus_keepers = self._surplus_keepers, self._keeping_surplus()
+        if before - self._surplus_keepers:
             self.look_again()
-        worked = await self._look()
+        worked = await self._check_due()
         now = self._clock.now()
         self.figures.waiting = sum(due <= now for due in self._due.values())
-        self.figures.detail = f"{len(self._unlooked):,} buckets not looked at yet" if self._unlooked else ""
+        self.figures.detail = f"{len(self._unchecked):,} partitions not checked yet" if self._unchecked else ""
         self._audited(self)
         return worked and self.figures.waiting > 0
 
     def look_again(self) -> None:
-        """Check all buckets again."""
+        """Schedule every partition to be checked again now."""
         self._due = dict.fromkeys(range(BUCKET_COUNT), self._clock.now())
 
     async def wait(self) -> None:
-        """Wait for the next reports."""
+        """Sleep until it is time to pull the next inventory reports."""
         await self._clock.sleep(max(0.05, self._next_pull - self._clock.now()) if self._term else PULL_S)
 
     async def _pull(self) -> None:
@@ -295,271 +298,285 @@ class Audit:
             each.node for each in layout.members if each.node in changed and each.state in ("joined", "draining")
         )
         now = self._clock.now()
-        for bucket in self._touched():
-            self._stored_at[bucket] = now
-            self._mark(bucket, now + SETTLE_S)
+        for partition in self._touched():
+            self._stored_at[partition] = now
+            self._schedule(partition, now + SETTLE_S)
         if len(layout.storing()) < layout.copies:
-            self._stored = await asyncio.to_thread(self._catalog.keeps_files)
+            self._has_files = await asyncio.to_thread(self._catalog.keeps_files)
         single = await asyncio.to_thread(self._catalog.with_one_copy) if self._notices.chooses_copies() else ()
-        self._single = [*map(escaped, single)]
-        if counting != self._counting or layout.revision != self._layout.revision or self._unlooked == _ALL:
+        self._single_copy_folders = [*map(escaped, single)]
+        if counting != self._counting or layout.revision != self._layout.revision or self._unchecked == _ALL:
             self._counting, self._layout = counting, layout
-            self._stored_at.clear()  # what is missing since then is no late copy
+            self._stored_at.clear()  # copies that are missing now are not just waiting for a deferred fsync
             self.look_again()
             return
-        if self._cut and self._items < ITEMS_MAX and self._bare < ITEMS_MAX:
-            self._mark(min(self._cut), now)
+        if self._truncated and self._items < ITEMS_MAX and self._copyless < ITEMS_MAX:
+            self._schedule(min(self._truncated), now)
         for node in counting:
-            for bucket in changed[node]:
-                self._mark(bucket, now if self._is_filled(bucket) else now + SETTLE_S)
+            for partition in changed[node]:
+                self._schedule(partition, now if self._is_filled(partition) else now + SETTLE_S)
 
-    def _mark(self, bucket: int, due: float) -> None:
-        self._due[bucket] = min(due, self._due.get(bucket, due))
+    def _schedule(self, partition: int, due: float) -> None:
+        self._due[partition] = min(due, self._due.get(partition, due))
 
-    def _is_filled(self, bucket: int) -> bool:
-        """Whether missing chunks have arrived since the last check, judging by their number."""
-        finding = self._findings.get(bucket)
-        return finding is not None and bool(finding.lacks) and not any(left for left, _ in self._left(bucket))
+    def _is_filled(self, partition: int) -> bool:
+        """Return whether all missing chunks of `partition` seem to have arrived, judging by the nodes' chunk counts."""
+        finding = self._findings.get(partition)
+        return finding is not None and bool(finding.lacks) and not any(left for left, _ in self._left(partition))
 
     # -- checking
 
-    async def _look(self) -> bool:
+    async def _check_due(self) -> bool:
         now = self._clock.now()
-        due = sorted(bucket for bucket, at in self._due.items() if at <= now)
+        due = sorted(partition for partition, at in self._due.items() if at <= now)
         if not due:
             return False
         layout = self._layout
-        start = next((place for place, bucket in enumerate(due) if bucket >= self._cursor), 0)
-        looked, wanted = await asyncio.to_thread(self._gather, due[start:] + due[:start], layout)
-        held, later = await self._lists(looked, wanted)
+        start = next((position for position, partition in enumerate(due) if partition >= self._cursor), 0)
+        batch, expected = await asyncio.to_thread(self._read_references, due[start:] + due[:start], layout)
+        held, later = await self._lists(batch, expected)
         advice: dict[int, RepairAdvice] = {}
         storing = sum(each.listed and each.stores_chunks for each in layout.members)
-        done = [bucket for bucket in looked if bucket not in later] if later else looked
-        for bucket in done:
-            del self._due[bucket]
+        done = [partition for partition in batch if partition not in later] if later else batch
+        for partition in done:
+            del self._due[partition]
         self._due |= later
         self._cursor = done[-1] + 1 if done else self._cursor
-        self._unlooked.difference_update(done)
+        self._unchecked.difference_update(done)
         self.figures.done += len(done)
-        not_empty = wanted.keys() | held.keys() | self._findings.keys()  # all others are and were empty
+        not_empty = expected.keys() | held.keys() | self._findings.keys()  # all others are and were empty
         without_space = self._without_space()
-        for bucket in [bucket for bucket in done if bucket in not_empty]:
-            counting = self._counting_in(bucket)
-            all_count = len(counting) == storing  # no absent node can have a copy
-            each = wanted.get(bucket, NOTHING_WANTED)
-            finding, advice[bucket] = audit_bucket(
-                each, layout, counting, held.get(bucket, {}), all_count=all_count, without_space=without_space
+        for partition in [partition for partition in done if partition in not_empty]:
+            counting = self._counting_in(partition)
+            all_count = len(counting) == storing  # no unreachable node can have a copy
+            each = expected.get(partition, NOTHING_WANTED)
+            finding, advice[partition] = audit_bucket(
+                each, layout, counting, held.get(partition, {}), all_count=all_count, without_space=without_space
             )
-            for node in self._spared.intersection(advice[bucket].released):
-                del advice[bucket].released[node]
-            if self._awaits_copies(bucket, finding):
-                self._mark(bucket, self._stored_at[bucket] + LATE_S)
+            for node in self._surplus_keepers.intersection(advice[partition].released):
+                del advice[partition].released[node]
+            if self._awaits_copies(partition, finding):
+                self._schedule(partition, self._stored_at[partition] + LATE_S)
             else:
-                self._note(bucket, finding)
-        await self._tell(advice, layout)
+                self._store_finding(partition, finding)
+        await self._notify(advice, layout)
         return True
 
-    def _awaits_copies(self, bucket: int, finding: Finding) -> bool:
-        """Whether the missing copies are the last ones of a store: their holders may still be syncing them.
+    def _awaits_copies(self, partition: int, finding: Finding) -> bool:
+        """Return whether the missing copies may belong to a recent upload and just be waiting for a deferred fsync.
 
-        Otherwise the cluster would be DEGRADED for some seconds after each large store.
+        Without this exception, the cluster would be DEGRADED for a few seconds after every large upload.
         """
-        stored_at = self._stored_at.get(bucket, -LATE_S)
+        stored_at = self._stored_at.get(partition, -LATE_S)
         missing = sum((wanted - copies) * chunks for (copies, wanted), chunks in finding.few.items())
         return (
             self._clock.now() - stored_at < LATE_S
             and min(finding.short.values(), default=0) > 1
-            and missing <= sum(lack.copies for lack in finding.lacks.values())  # the others are on absent nodes
+            and missing <= sum(lack.copies for lack in finding.lacks.values())  # none is on an unreachable node
         )
 
-    async def _tell(self, advice: dict[int, RepairAdvice], layout: Layout) -> None:
-        """Send notices, and schedule another check, since a node with an older layout may not have acted."""
-        untold = await self._notices.tell(list(advice.values()), layout.revision)
+    async def _notify(self, advice: dict[int, RepairAdvice], layout: Layout) -> None:
+        """Send repair notices and schedule another check, because a node with an older layout may ignore them."""
+        unreached = await self._notices.tell(list(advice.values()), layout.revision)
         now = self._clock.now()
-        for bucket, each in advice.items():
+        for partition, each in advice.items():
             if each.concerned:
-                again_s = RETRY_S if each.concerned & untold else max(PULL_S, self._notices.again_s(each))
-                self._mark(bucket, now + again_s)
+                again_s = RETRY_S if each.concerned & unreached else max(PULL_S, self._notices.again_s(each))
+                self._schedule(partition, now + again_s)
 
-    def _gather(self, due: Sequence[int], layout: Layout) -> tuple[list[int], dict[int, ExpectedCopies]]:
-        """The next buckets, and the wanted chunks of those that are not empty: at most STEP_CHUNKS references, or one
-        bucket with more.
+    def _read_references(self, due: Sequence[int], layout: Layout) -> tuple[list[int], dict[int, ExpectedCopies]]:
+        """Read the references of the first few partitions in `due`.
+
+        Returns the partitions that were read, and the expected copies for those that are not empty. Reads at most
+        `STEP_CHUNKS` references, unless a single partition has more.
         """
-        looked: list[int] = []
+        batch: list[int] = []
         gathered: dict[int, ExpectedCopies] = {}
-        room = STEP_CHUNKS
+        budget = STEP_CHUNKS
         for run in islice(_runs(due), STEP_RUNS):
-            rows = self._catalog.referenced(bucket_bounds(run[0])[0], bucket_bounds(run[-1])[1], room + 1)
+            rows = self._catalog.referenced(bucket_bounds(run[0])[0], bucket_bounds(run[-1])[1], budget + 1)
             end = run.stop
-            if len(rows) > room:  # the last bucket may be incomplete, and is checked later
+            if len(rows) > budget:  # the last partition may be incomplete, so it is checked later
                 end = bucket_of(rows[-1][0])
                 rows = [row for row in rows if bucket_of(row[0]) < end]
-            looked += range(run.start, end)
-            gathered.update(self._wanted(rows, layout))
-            room -= len(rows)
+            batch += range(run.start, end)
+            gathered.update(self._expected(rows, layout))
+            budget -= len(rows)
             if end != run.stop:
                 break
-        if not looked:
-            looked = [due[0]]
-            gathered = self._wanted(self._catalog.referenced(*bucket_bounds(due[0]), -1), layout)
-        return looked, gathered
+        if not batch:
+            batch = [due[0]]
+            gathered = self._expected(self._catalog.referenced(*bucket_bounds(due[0]), -1), layout)
+        return batch, gathered
 
-    def _wanted(self, rows: Sequence[tuple[bytes, int]], layout: Layout) -> dict[int, ExpectedCopies]:
-        """The wanted chunks in each bucket of these references."""
+    def _expected(self, rows: Sequence[tuple[bytes, int]], layout: Layout) -> dict[int, ExpectedCopies]:
+        """Group the references in `rows` by partition, and compute which nodes should hold each chunk."""
         copies = self._catalog.chunk_copies(rows[0][0], rows[-1][0]) if rows and self._notices.chooses_copies() else {}
-        by_bucket: dict[int, list[tuple[bytes, int]]] = {}
+        by_partition: dict[int, list[tuple[bytes, int]]] = {}
         for row in rows:
-            by_bucket.setdefault(bucket_of(row[0]), []).append(row)
-        return {bucket: expected_copies(rows, layout, copies) for bucket, rows in by_bucket.items()}
+            by_partition.setdefault(bucket_of(row[0]), []).append(row)
+        return {partition: expected_copies(rows, layout, copies) for partition, rows in by_partition.items()}
 
     async def _lists(
-        self, looked: list[int], wanted: dict[int, ExpectedCopies]
+        self, batch: list[int], expected: dict[int, ExpectedCopies]
     ) -> tuple[dict[int, dict[NodeId, dict[bytes, int]]], dict[int, float]]:
-        """The chunks behind different sums, by bucket and node; and buckets to check later, with the time."""
+        """Get the chunk lists of the nodes whose checksums differ from the expected ones.
+
+        Returns the lists by partition and node, and the partitions that must be postponed, with their new due times.
+        """
         now = self._clock.now()
         later: dict[int, float] = {}
         awaited = [node for node, seen_at in self._seen_at.items() if now - seen_at < AWAIT_S]
         if awaited := [node for node in awaited if not self._reports.all_counted([node])]:
-            known = (all(self._reports.knows(node, bucket) for node in awaited) for bucket in looked)
-            later = {bucket: now + PULL_S for bucket, all_know in zip(looked, known, strict=True) if not all_know}
-        not_empty = wanted.keys() | self._reports.filled(self._counting)
+            known = (all(self._reports.knows(node, partition) for node in awaited) for partition in batch)
+            later = {partition: now + PULL_S for partition, all_know in zip(batch, known, strict=True) if not all_know}
+        not_empty = expected.keys() | self._reports.filled(self._counting)
         differing: dict[int, list[NodeId]] = {}
-        for bucket in [bucket for bucket in looked if bucket in not_empty and bucket not in later]:
-            each = wanted.get(bucket, NOTHING_WANTED)
-            if nodes := [node for node in self._counting_in(bucket) if self._differs(node, bucket, each)]:
-                differing[bucket] = nodes
+        for partition in [partition for partition in batch if partition in not_empty and partition not in later]:
+            each = expected.get(partition, NOTHING_WANTED)
+            if nodes := [node for node in self._counting_in(partition) if self._differs(node, partition, each)]:
+                differing[partition] = nodes
             else:
-                self._complete[bucket] = self._layout
-        held = await asyncio.to_thread(self._held_as_before, differing, wanted)
-        asked = [bucket for bucket, nodes in differing.items() if len(held[bucket]) < len(nodes)]
+                self._complete[partition] = self._layout
+        held = await asyncio.to_thread(self._held_as_before, differing, expected)
+        asked = [partition for partition, nodes in differing.items() if len(held[partition]) < len(nodes)]
         later |= dict.fromkeys(asked[STEP_LISTS:], now)
         pairs = [
-            (bucket, node) for bucket in asked[:STEP_LISTS] for node in differing[bucket] if node not in held[bucket]
+            (partition, node)
+            for partition in asked[:STEP_LISTS]
+            for node in differing[partition]
+            if node not in held[partition]
         ]
-        lists = await asyncio.gather(*(self._list(bucket, node) for bucket, node in pairs))
-        for (bucket, node), listed in zip(pairs, lists, strict=True):
+        lists = await asyncio.gather(*(self._list(partition, node) for partition, node in pairs))
+        for (partition, node), listed in zip(pairs, lists, strict=True):
             if listed is None:
-                later[bucket] = now + PULL_S
+                later[partition] = now + PULL_S
             else:
-                held[bucket][node] = listed
+                held[partition][node] = listed
         return held, later
 
     def _held_as_before(
-        self, differing: Mapping[int, Sequence[NodeId]], wanted: Mapping[int, ExpectedCopies]
+        self, differing: Mapping[int, Sequence[NodeId]], expected: Mapping[int, ExpectedCopies]
     ) -> dict[int, dict[NodeId, dict[bytes, int]]]:
-        """The chunks of those nodes whose sums are still as when the bucket was complete, with an earlier layout.
+        """Reconstruct the chunk lists of nodes whose checksums still match the last layout that was fully satisfied.
 
-        After a layout change this holds for most buckets, so their lists need not be requested.
+        After a layout change this applies to most partitions, so their lists need not be requested from the nodes.
         """
         held: dict[int, dict[NodeId, dict[bytes, int]]] = {}
-        for bucket, nodes in differing.items():
-            held[bucket] = {}
-            layout = self._complete.get(bucket)
-            if layout is None or layout is self._layout or bucket not in wanted:
+        for partition, nodes in differing.items():
+            held[partition] = {}
+            layout = self._complete.get(partition)
+            if layout is None or layout is self._layout or partition not in expected:
                 continue
-            before = expected_copies(wanted[bucket].chunks, layout, wanted[bucket].copies)
+            before = expected_copies(expected[partition].chunks, layout, expected[partition].copies)
             for node in nodes:
-                if not self._differs(node, bucket, before):
+                if not self._differs(node, partition, before):
                     chunks = zip(before.chunks, before.placed, strict=True)
-                    held[bucket][node] = {address: size for (address, size), placed in chunks if node in placed}
+                    held[partition][node] = {address: size for (address, size), placed in chunks if node in placed}
         return held
 
-    def _counting_in(self, bucket: int) -> Sequence[NodeId]:
-        """The nodes whose copies in this bucket count."""
+    def _counting_in(self, partition: int) -> Sequence[NodeId]:
+        """Return the nodes whose copies count for `partition`, which excludes those that have not inventoried it
+        yet.
+        """
         if self._reports.all_counted(self._counting):
             return self._counting
-        return [node for node in self._counting if self._reports.knows(node, bucket)]
+        return [node for node in self._counting if self._reports.knows(node, partition)]
 
-    def _differs(self, node: NodeId, bucket: int, wanted: ExpectedCopies) -> bool:
+    def _differs(self, node: NodeId, partition: int, expected: ExpectedCopies) -> bool:
         report = self._reports.of(node)
-        return report is not None and report.sum_of(bucket) != wanted.sum_of(node)
+        return report is not None and report.sum_of(partition) != expected.sum_of(node)
 
-    async def _list(self, bucket: int, node: NodeId) -> dict[bytes, int] | None:
+    async def _list(self, partition: int, node: NodeId) -> dict[bytes, int] | None:
         try:
-            return await self._reports.list_bucket(node, bucket)
+            return await self._reports.list_bucket(node, partition)
         except DfsError:
             return None
 
-    def _note(self, bucket: int, finding: Finding) -> None:
-        """Replace the results of a bucket."""
-        before = self._findings.pop(bucket, None)
+    def _store_finding(self, partition: int, finding: Finding) -> None:
+        """Replace the stored result for `partition` with `finding`."""
+        before = self._findings.pop(partition, None)
         if before is not None:
-            self._remember(before, -1)
+            self._count_items(before, -1)
             for node in before.lacks:
-                self._reported_at.pop((bucket, node), None)
-        self._cut.discard(bucket)
+                self._reported_at.pop((partition, node), None)
+        self._truncated.discard(partition)
         if finding.is_trivial:
             return
-        if self._cut_short(finding):
-            self._cut.add(bucket)
-        self._remember(finding, 1)
-        self._findings[bucket] = finding
+        if self._truncate_lists(finding):
+            self._truncated.add(partition)
+        self._count_items(finding, 1)
+        self._findings[partition] = finding
         for node in finding.lacks:
             report = self._reports.of(node)
-            self._reported_at[bucket, node] = report.sum_of(bucket).chunks if report else 0
+            self._reported_at[partition, node] = report.sum_of(partition).chunks if report else 0
 
-    def _remember(self, finding: Finding, sign: int) -> None:
-        bare = sum(not copies for copies in finding.short.values())
-        self._bare += sign * bare
-        self._items += sign * (len(finding.short) - bare + len(finding.unknown))
+    def _count_items(self, finding: Finding, sign: int) -> None:
+        copyless = sum(not copies for copies in finding.short.values())
+        self._copyless += sign * copyless
+        self._items += sign * (len(finding.short) - copyless + len(finding.unknown))
 
-    def _cut_short(self, finding: Finding) -> bool:
-        """Drop lists for which there is no space. True: there were some.
+    def _truncate_lists(self, finding: Finding) -> bool:
+        """Truncate the chunk lists of `finding` to fit the memory limits. Return whether anything was dropped.
 
-        Chunks without any copy have a limit of their own, since they matter most if all chunks have too few copies.
+        Chunks without any copy have a separate limit, because they matter most when all chunks are under-replicated.
         """
-        bare = [address for address, copies in finding.short.items() if not copies]
+        copyless = [address for address, copies in finding.short.items() if not copies]
         short = {address: copies for address, copies in finding.short.items() if copies}
-        before = len(bare) + len(short) + len(finding.unknown)
-        del bare[max(0, ITEMS_MAX - self._bare) :]
+        before = len(copyless) + len(short) + len(finding.unknown)
+        del copyless[max(0, ITEMS_MAX - self._copyless) :]
         for items in (short, finding.unknown):
             while items and self._items + len(short) + len(finding.unknown) > 2 * ITEMS_MAX:
                 items.popitem()
-        finding.short = dict.fromkeys(bare, 0) | short
+        finding.short = dict.fromkeys(copyless, 0) | short
         return len(finding.short) + len(finding.unknown) < before
 
     # -- results
 
     def totals(self) -> Totals:
-        """The sum of all results."""
-        totals = Totals(uncounted_buckets=len(self._unlooked), stored=self._stored, single=self._single)
-        for bucket, finding in self._findings.items():
+        """Return the results of all partitions added up."""
+        totals = Totals(
+            uncounted_buckets=len(self._unchecked), stored=self._has_files, single=self._single_copy_folders
+        )
+        for partition, finding in self._findings.items():
             totals.add(finding)
-            for left, left_bytes in self._left(bucket):
+            for left, left_bytes in self._left(partition):
                 totals.left += left
                 totals.left_bytes += left_bytes
         return totals
 
-    def _left(self, bucket: int) -> Iterator[tuple[int, int]]:
-        """Missing copies and bytes for each node, without those that have arrived since."""
-        for node, lack in self._findings[bucket].lacks.items():
+    def _left(self, partition: int) -> Iterator[tuple[int, int]]:
+        """Yield the copies and bytes of `partition` that each node still lacks, less those that arrived since the
+        check.
+        """
+        for node, lack in self._findings[partition].lacks.items():
             report = self._reports.of(node)
-            come = report.sum_of(bucket).chunks - self._reported_at[bucket, node] if report else 0
-            left = min(lack.copies, max(0, lack.copies - come))
+            arrived = report.sum_of(partition).chunks - self._reported_at[partition, node] if report else 0
+            left = min(lack.copies, max(0, lack.copies - arrived))
             yield left, lack.chunk_bytes * left // lack.copies
 
     def counting(self) -> tuple[NodeId, ...]:
-        """The nodes whose copies count."""
+        """Return the nodes whose copies count: the joined or draining ones that have reported their inventory."""
         return self._counting
 
     def short(self) -> dict[bytes, int]:
-        """Chunks with too few copies, and their number of copies; at most 3 × ITEMS_MAX."""
+        """Return the number of copies of each under-replicated chunk, by address, for at most 3 × ITEMS_MAX chunks."""
         return {address: copies for finding in self._findings.values() for address, copies in finding.short.items()}
 
     def lost(self) -> frozenset[bytes]:
-        """Chunks without any copy, also on absent nodes."""
+        """Return the addresses of the chunks that have no copy and cannot have one on an unreachable node either."""
         lost = [finding.short for finding in self._findings.values() if finding.lost]
         return frozenset(address for short in lost for address, copies in short.items() if not copies)
 
     def unknown(self, limit: int, after: Address | None = None) -> list[tuple[Address, int]]:
-        """Chunks that nodes hold but nothing refers to, with their sizes: the next `limit` after `after`, by address.
+        """Return up to `limit` chunks that nodes hold but nothing references, with their sizes.
 
-        Includes chunks of stores in progress.
+        They are in address order, starting after `after`, and include the chunks of uploads in progress.
         """
         found: list[tuple[Address, int]] = []
         first, passed = (after.bucket, after.digest) if after else (0, b"")
-        for bucket in sorted(bucket for bucket in self._findings if bucket >= first):
-            for address, size_bytes in sorted(self._findings[bucket].unknown.items()):
+        for partition in sorted(partition for partition in self._findings if partition >= first):
+            for address, size_bytes in sorted(self._findings[partition].unknown.items()):
                 if address <= passed:
                     continue
                 found.append((Address(address), size_bytes))
@@ -568,58 +585,58 @@ class Audit:
         return found
 
     def held_by(self, node: NodeId) -> int:
-        """The number of referenced chunks on the node; -1: unknown."""
+        """Return the number of referenced chunks that `node` holds, or -1 if it is not known yet."""
         report = self._reports.of(node)
-        if report is None or not report.counted or self._unlooked:
+        if report is None or not report.counted or self._unchecked:
             return -1
         return report.chunks - sum(finding.unknown_on.get(node, 0) for finding in self._findings.values())
 
     async def only_on(self, nodes: Collection[NodeId], limit: int) -> list[Address]:
-        """Referenced chunks that only these nodes hold: at most `limit`, in address order.
+        """Return up to `limit` referenced chunks that are held only by `nodes`, in address order.
 
-        Reads all references, which takes some seconds for a million. NotLeader: this node does not lead, or not long
-        enough. PeerError: a node does not answer.
+        Reads all references, which takes a few seconds per million. Raises NotLeader if this node is not the leader or
+        has no inventory reports yet, and PeerError if a node does not respond.
         """
         if not self._consensus.leads or self._term != self._consensus.term or not self._counting:
             raise NotLeader
         found: list[Address] = []
         due = list(range(BUCKET_COUNT))
         while due and len(found) < limit:
-            looked, wanted = await asyncio.to_thread(self._gather, due, self._layout)
-            due = due[len(looked) :]
-            for bucket, each in wanted.items():
-                counting = self._counting_in(bucket)
-                differing = [node for node in counting if node not in nodes and self._differs(node, bucket, each)]
-                held = {node: await self._reports.list_bucket(node, bucket) for node in differing}
+            batch, expected = await asyncio.to_thread(self._read_references, due, self._layout)
+            due = due[len(batch) :]
+            for partition, each in expected.items():
+                counting = self._counting_in(partition)
+                differing = [node for node in counting if node not in nodes and self._differs(node, partition, each)]
+                held = {node: await self._reports.list_bucket(node, partition) for node in differing}
                 found += reachable_only_on(each, counting, held, nodes)
         return found[:limit]
 
 
-def _runs(buckets: Sequence[int]) -> Iterator[range]:
-    """Consecutive buckets as ranges."""
+def _runs(partitions: Sequence[int]) -> Iterator[range]:
+    """Group consecutive partition numbers into ranges."""
     start = 0
-    while start < len(buckets):
+    while start < len(partitions):
         end = start + 1
-        if buckets[-1] - buckets[start] == len(buckets) - 1 - start:
-            end = len(buckets)  # usually all of them
-        while end < len(buckets) and buckets[end] == buckets[end - 1] + 1:
+        if partitions[-1] - partitions[start] == len(partitions) - 1 - start:
+            end = len(partitions)  # the usual case: all the remaining ones are consecutive
+        while end < len(partitions) and partitions[end] == partitions[end - 1] + 1:
             end += 1
-        yield range(buckets[start], buckets[end - 1] + 1)
+        yield range(partitions[start], partitions[end - 1] + 1)
         start = end
 
 
-_ETA_MAX_S = 30 * 86_400.0  # a repair that would take longer is stuck, and has no remaining time
+_ETA_MAX_S = 30 * 86_400.0  # a repair that would take longer counts as stuck and gets no estimate
 
 
 class RepairProgress:
-    """The progress of a repair: missing copies, rate and remaining time."""
+    """Tracks the progress of a repair: the copies still missing, the transfer rate and the estimated time left."""
 
     def __init__(self) -> None:
         self._done = self._left = self._left_bytes = self._done_bytes = 0
         self._rate = Rate()
 
     def at(self, now: float, left: int, left_bytes: int) -> Repair:
-        """Update the number of missing copies. When nothing is missing, the next repair starts at 0."""
+        """Record that `left` copies are still missing, and return the progress. It resets once nothing is missing."""
         self._done += max(0, self._left - left)
         self._done_bytes += max(0, self._left_bytes - left_bytes)
         self._left, self._left_bytes = left, left_bytes

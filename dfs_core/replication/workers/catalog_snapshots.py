@@ -1,20 +1,21 @@
-"""Catalog snapshots for vaults: the encrypted catalog as chunks, and the task that keeps a recent one.
+"""Catalog snapshots for disaster recovery: store the encrypted catalog as chunks on vaults, and keep it recent.
 
-The catalog is written to a file, which is cut, encrypted and stored like any file. What the catalog contains for a file
-must be outside of it here, since a snapshot is needed when there is no catalog: the *root*, another chunk, lists the
-others with their secrets and is encrypted with the snapshot secret (`crypto.recovery`). The root's address and the
-recovery sheet are enough to restore the catalog.
+The catalog is written to a file, which is chunked, encrypted and stored like any other file. A snapshot is needed
+precisely when there is no catalog, so its manifest cannot be kept there. Instead one more chunk, the *root*, lists the
+other chunks with their secrets, and is encrypted with the snapshot secret (`crypto.recovery`). The root's address and
+the recovery sheet are enough to restore the catalog.
 
     root, before sealing    msgpack map: format 1, taken_at, term, size, chunk_bytes, hash (BLAKE3 of the file),
                             epoch, pages: [addresses, page as in `model.manifest`] each,
-                            spares: [address, secret, length] each, group: how many chunks share one,
-                            taken_ms: when, by that node's clock
+                            spares: [address, secret, length] of each parity chunk, group: chunks per parity chunk,
+                            taken_ms: the creation time, by the creating node's clock
 
-As for any store, all chunks are durable before the log refers to them.
+As with any upload, all chunks are durable before the log references them.
 
-Vaults have one copy of each chunk, and consecutive snapshots share most of their chunks, so one bad sector could damage
-all of them. Each group of consecutive chunks therefore has a *spare*: all of them combined by exclusive or, with
-inverted bits, so that the spare of a single chunk differs from it. It restores any one lost chunk of the group.
+The vaults may have only one copy of each chunk, and consecutive snapshots share most of their chunks, so one bad sector
+could damage every snapshot. Each group of consecutive chunks therefore has a parity chunk (a *spare* in the root), from
+which any one lost chunk of the group can be reconstructed. It is the XOR of the group with all bits inverted, so that
+the parity of a single chunk differs from that chunk.
 """
 
 from __future__ import annotations
@@ -50,14 +51,17 @@ GROUP = 8
 
 
 def group_size(chunks: int) -> int:
-    """The number of consecutive chunks that share a spare, so that all spares fit one manifest page."""
+    """Return how many consecutive chunks share one parity chunk, such that all parity chunks fit in one manifest
+    page.
+    """
     return max(GROUP, -(-chunks // PAGE_CHUNKS_MAX))
 
 
 def combine(blocks: Iterable[bytes | bytearray | memoryview], length: int) -> bytes:
-    """The spare, of `length` bytes, of these chunks. Of a spare and all chunks but one: the missing one.
+    """Return the inverted XOR of `blocks`, each padded with zeros to `length` bytes.
 
-    `length` is that of the longest chunk; shorter ones are filled with zeros.
+    For the chunks of a group, this is their parity chunk. For the parity chunk and all but one of the chunks, it is the
+    missing chunk.
     """
     total = int.from_bytes(b"\xff" * length, "little")
     for block in blocks:
@@ -65,15 +69,18 @@ def combine(blocks: Iterable[bytes | bytearray | memoryview], length: int) -> by
     return total.to_bytes(length, "little")
 
 
-SNAPSHOT_KEY = "\0catalog snapshot"  # the key for its manifest pages, which no file can have
+SNAPSHOT_KEY = "\0catalog snapshot"  # the key that its manifest pages are sealed under; no file can have this key
 
 FORMAT = 1
 
-_SPARE_NAME = "snapshot.tmp"
+_TEMP_NAME = "snapshot.tmp"
 
 
 class Root(msgspec.Struct, frozen=True):
-    """The content of a root. `pages`: the addresses, concatenated, and the page without them, for each."""
+    """The decrypted root chunk of a catalog snapshot, which lists all the other chunks and their secrets.
+
+    Each item of `pages` holds the concatenated addresses of one manifest page, and that page without its addresses.
+    """
 
     format: int
     taken_at: int  # log index
@@ -83,12 +90,14 @@ class Root(msgspec.Struct, frozen=True):
     hash: bytes
     epoch: int
     pages: list[tuple[bytes, bytes]]
-    spares: list[tuple[bytes, bytes, int]] = []  # address, secret and length of each
-    group: int = 0  # number of consecutive chunks that share a spare
-    taken_ms: int = 0  # by the clock of the node that created it
+    spares: list[tuple[bytes, bytes, int]] = []  # the address, secret and length of each parity chunk
+    group: int = 0  # the number of consecutive chunks that share a parity chunk
+    taken_ms: int = 0  # the creation time, by the creating node's clock
 
     def chunks(self) -> list[tuple[Page, ChunkRef]]:
-        """The chunks in order. InvalidInput: a page is malformed."""
+        """Return the snapshot's chunks in order, each with its manifest page. Raises InvalidInput if a page is
+        malformed.
+        """
         found = []
         for addresses, plain in self.pages:
             page = decode_page(plain, split_addresses(addresses))
@@ -99,8 +108,8 @@ class Root(msgspec.Struct, frozen=True):
 _decoder = msgspec.msgpack.Decoder(Root)
 
 
-class _Spare(NamedTuple):
-    """A stored spare: `length` without padding, `size` encrypted."""
+class _ParityChunk(NamedTuple):
+    """A stored parity chunk. `length` is its plaintext size without padding, and `size` is its encrypted size."""
 
     address: Address
     secret: bytes
@@ -109,18 +118,18 @@ class _Spare(NamedTuple):
 
 
 class _FileSource:
-    """A file as the source of an upload."""
+    """Adapts a local file to the `ByteSource` interface that an upload reads from."""
 
     def __init__(self, file: BufferedReader) -> None:
         self._file = file
 
     async def read_into(self, buffer: memoryview) -> int:
-        """As `ByteSource`."""
+        """Read the next bytes of the file into `buffer` in a thread, and return their number."""
         return await asyncio.to_thread(self._file.readinto, buffer)
 
 
 class SnapshotMaker:
-    """Creates snapshots on a full node, one at a time."""
+    """Creates catalog snapshots on a full node and stores them as chunks, one snapshot at a time."""
 
     def __init__(
         self,
@@ -130,54 +139,54 @@ class SnapshotMaker:
         secrets: Callable[[], ClusterSecrets],
         writer: FileWriter,
     ) -> None:
-        """`folder` is the node's folder, whose disk needs space for a copy of the catalog in tmp/."""
+        """`data_dir` is the node's data directory. Its disk needs space for a copy of the catalog in tmp/."""
         self._cluster, self._catalog = context.cluster, context.catalog
         self._clock, self._token = context.clock, context.token
-        self._folder, self._secrets, self._writer = folder, secrets, writer
+        self._data_dir, self._secrets, self._writer = folder, secrets, writer
         self._one_at_a_time = asyncio.Lock()
 
     async def take(self) -> KeptSnapshot:
-        """Store a snapshot of the catalog. Returns when the log refers to it and this is applied here.
+        """Create and store a snapshot of the catalog. Return its record once this node has applied the commit.
 
-        Refused: another node created one at the same time. StoreFull: no space for the copy. Other errors as for a
-        store.
+        Raises Refused if another node created a snapshot concurrently, and StoreFull if there is no disk space for the
+        temporary copy. It can also raise any error of an upload.
         """
         async with self._one_at_a_time:
-            spare = self._folder / "tmp" / _SPARE_NAME
+            temp_path = self._data_dir / "tmp" / _TEMP_NAME
             try:
-                facts = await asyncio.to_thread(write_snapshot, self._folder / "catalog.sqlite", spare)
-                with await asyncio.to_thread(spare.open, "rb") as file:
-                    number = await self._store(facts, file)
+                info = await asyncio.to_thread(write_snapshot, self._data_dir / "catalog.sqlite", temp_path)
+                with await asyncio.to_thread(temp_path.open, "rb") as file:
+                    number = await self._store(info, file)
             finally:
-                await asyncio.to_thread(spare.unlink, missing_ok=True)
+                await asyncio.to_thread(temp_path.unlink, missing_ok=True)
         kept = await asyncio.to_thread(self._catalog.snapshots)
         return next(each for each in kept if each.number == number)
 
-    async def _store(self, facts: SnapshotFacts, file: BufferedReader) -> int:
+    async def _store(self, info: SnapshotFacts, file: BufferedReader) -> int:
         epoch, chunk_bytes = self._writer.epoch, min(self._writer.chunk_bytes(), SNAPSHOT_CHUNK_BYTES)
         snapshot_id = VersionId(self._token(VersionId.size))
-        request = StoreRequest(SNAPSHOT_KEY, snapshot_id, facts.size_bytes, 0, 0)
+        request = StoreRequest(SNAPSHOT_KEY, snapshot_id, info.size_bytes, 0, 0)
         upload = Upload(self._writer, request, epoch, chunk_bytes, lambda *_: None)
         try:
             source = _FileSource(file)
-            first = bytearray(min(chunk_bytes, facts.size_bytes + 1))
+            first = bytearray(min(chunk_bytes, info.size_bytes + 1))
             await upload.take(first, await source.read_into(memoryview(first)), source)
             last = await upload.last_page()
             earlier = await asyncio.to_thread(self._catalog.pages, snapshot_id.digest)
             needed = self._writer.needed(request)
             group = group_size(upload.sent.chunks)
-            spares, spare_as_of = await self._store_spares(file, chunk_bytes, group, epoch, needed)
+            parities, parity_as_of = await self._store_parity(file, chunk_bytes, group, epoch, needed)
             number = await asyncio.to_thread(self._next_number)
             root = Root(
                 format=FORMAT,
-                taken_at=facts.index,
-                term=facts.term,
-                size=facts.size_bytes,
+                taken_at=info.index,
+                term=info.term,
+                size=info.size_bytes,
                 chunk_bytes=chunk_bytes,
                 hash=upload.content_hash(),
                 epoch=epoch,
                 pages=[(page.addresses, self._open(page, snapshot_id)) for page in (*earlier, last)],
-                spares=[(spare.address.digest, spare.secret, spare.length) for spare in spares],
+                spares=[(parity.address.digest, parity.secret, parity.length) for parity in parities],
                 group=group,
                 taken_ms=int(self._clock.wall() * 1000),
             )
@@ -185,25 +194,27 @@ class SnapshotMaker:
                 _encoded(root), secrets=self._secrets(), epoch=epoch, cluster=self._cluster, number=number
             )
             address = Address.of(sealed)
-            as_of = min(spare_as_of, await self._put(address, sealed, needed))
-            of_spares = b"".join(spare.address.digest for spare in spares)
-            spare_page = ManifestPage(last.number + 1, of_spares, spares[0].size, spares[-1].size, b"spares")
-            named = ManifestPage(last.number + 2, address.digest, len(sealed), len(sealed), b"root")
-            beside = list(dict.fromkeys([address, *(spare.address for spare in spares)]))
+            as_of = min(parity_as_of, await self._put(address, sealed, needed))
+            parity_addresses = b"".join(parity.address.digest for parity in parities)
+            parity_page = ManifestPage(
+                last.number + 1, parity_addresses, parities[0].size, parities[-1].size, b"spares"
+            )
+            root_page = ManifestPage(last.number + 2, address.digest, len(sealed), len(sealed), b"root")
+            extra_addresses = list(dict.fromkeys([address, *(parity.address for parity in parities)]))
 
             async def again() -> int:
-                once_more = await renew(beside, needed, chunks=self._writer.chunks, window=self._writer.window)
+                once_more = await renew(extra_addresses, needed, chunks=self._writer.chunks, window=self._writer.window)
                 return min(once_more, await upload.renew_last())
 
             command = KeepSnapshot(
                 id=snapshot_id.digest,
                 number=number,
-                taken_at=facts.index,
+                taken_at=info.index,
                 epoch=epoch,
                 snapshot_id=snapshot_id.digest,
-                size=facts.size_bytes,
-                pages=[last, spare_page, named],
-                page_count=named.number,
+                size=info.size_bytes,
+                pages=[last, parity_page, root_page],
+                page_count=root_page.number,
                 as_of=min(as_of, upload.as_of),
             )
             await self._writer.claim(command, again)
@@ -213,11 +224,14 @@ class SnapshotMaker:
         upload.end()
         return number
 
-    async def _store_spares(
+    async def _store_parity(
         self, file: BinaryIO, chunk_bytes: int, group: int, epoch: int, needed: int
-    ) -> tuple[list[_Spare], int]:
-        """Store the spare of each group. Returns them, and the log index with which the holders were asked."""
-        spares: list[_Spare] = []
+    ) -> tuple[list[_ParityChunk], int]:
+        """Compute and store the parity chunk of each group of chunks in `file`.
+
+        Returns the parity chunks, and the lowest GC fence index (`as_of`) at which their holders confirmed them.
+        """
+        parities: list[_ParityChunk] = []
         as_of = self._writer.chunks.fence.newest
         await asyncio.to_thread(file.seek, 0)
         while blocks := await asyncio.to_thread(_blocks, file, chunk_bytes, group):
@@ -225,8 +239,8 @@ class SnapshotMaker:
             plain = bytearray(await asyncio.to_thread(combine, blocks, length))
             sealed = await asyncio.to_thread(self._writer.seal_chunk, plain, length, epoch)
             as_of = min(as_of, await self._put(sealed.address, sealed.data, needed))
-            spares.append(_Spare(sealed.address, sealed.secret, length, len(sealed.data)))
-        return spares, as_of
+            parities.append(_ParityChunk(sealed.address, sealed.secret, length, len(sealed.data)))
+        return parities, as_of
 
     def _next_number(self) -> int:
         kept = self._catalog.snapshots()
@@ -243,78 +257,83 @@ class SnapshotMaker:
         )
 
     async def _put(self, address: Address, data: bytes | memoryview, needed: int) -> int:
-        """Store one chunk. Returns the log index with which its holders were asked."""
+        """Store one chunk on `needed` nodes. Return the GC fence index (`as_of`) at which its holders confirmed it."""
         chunks = self._writer.chunks
         as_of = await chunks.fence.as_of([address])
         await chunks.spread_one(address, data, needed, as_of)
         return as_of
 
 
-# Fetches an encrypted chunk, checked against its address. ChunkNotFound, PeerError.
+# Fetches an encrypted chunk and verifies it against its address. Raises ChunkNotFound or PeerError if it cannot.
 Fetch = Callable[[Address], Awaitable[bytes | bytearray]]
 
 
 class Target(Protocol):
-    """Where a snapshot is written."""
+    """A writable binary file that receives a downloaded snapshot."""
 
     def write(self, data: bytes | memoryview, /) -> int: ...
 
 
 def open_snapshot_root(sealed: bytes | bytearray, *, secrets: ClusterSecrets, cluster: ClusterId, number: int) -> Root:
-    """Decrypt and decode a root. SealBroken. InvalidInput: a newer format."""
+    """Decrypt and decode the root chunk of snapshot `number`.
+
+    Raises SealBroken if it cannot be decrypted, and InvalidInput if it is malformed or has a newer format.
+    """
     plain = open_root(sealed, secrets=secrets, cluster=cluster, number=number)
     try:
         root = _decoder.decode(plain)
     except msgspec.DecodeError as error:
-        raise InvalidInput("the root of a snapshot is malformed") from error
+        raise InvalidInput("the root chunk of a catalog snapshot is malformed") from error
     if root.format != FORMAT:
-        raise InvalidInput("this snapshot was made by a newer dfs: upgrade this one")
+        raise InvalidInput("this snapshot was made by a newer dfs: upgrade dfs on this machine")
     return root
 
 
 async def fetch_snapshot(root: Root, fetch: Fetch, target: Target, *, cluster: ClusterId) -> None:
-    """Write the snapshot to `target`. All chunks and the complete file are checked.
+    """Download the snapshot that `root` describes and write it to `target`, verifying each chunk and the whole file.
 
-    A missing chunk is restored from the others of its group and the spare. ChunkNotFound, PeerError: several chunks of
-    one group are missing. SealBroken, IntegrityError: the data is wrong.
+    A missing chunk is reconstructed from its parity chunk and the rest of its group. Raises ChunkNotFound or PeerError
+    if several chunks of one group are unavailable, and SealBroken or IntegrityError if the data is corrupt.
     """
     whole = blake3()
     chunks = root.chunks()
-    for place, (page, ref) in enumerate(chunks):
+    for position, (page, ref) in enumerate(chunks):
         try:
-            plain: bytes | memoryview = await _plain(ref, page.epoch, fetch, cluster)
+            plain: bytes | memoryview = await _fetch_plaintext(ref, page.epoch, fetch, cluster)
         except DfsError:
-            if not root.group:  # created by an earlier release
+            if not root.group:  # snapshots of earlier releases have no parity chunks
                 raise
-            plain = await _made_again(root, chunks, place, fetch, cluster)
+            plain = await _reconstruct(root, chunks, position, fetch, cluster)
         whole.update(plain)
         await asyncio.to_thread(target.write, plain)
     if whole.digest() != root.hash:
-        raise IntegrityError("the chunks of a snapshot do not make the file that was sealed")
+        raise IntegrityError("the catalog snapshot assembled from its chunks does not match its hash")
 
 
-async def _plain(ref: ChunkRef, epoch: int, fetch: Fetch, cluster: ClusterId) -> bytes | memoryview:
+async def _fetch_plaintext(ref: ChunkRef, epoch: int, fetch: Fetch, cluster: ClusterId) -> bytes | memoryview:
     sealed = await fetch(Address(ref.address))
     return await asyncio.to_thread(
         open_chunk, sealed, secret=ref.secret, epoch=epoch, cluster_id=cluster, length=ref.length
     )
 
 
-async def _made_again(
-    root: Root, chunks: Sequence[tuple[Page, ChunkRef]], place: int, fetch: Fetch, cluster: ClusterId
+async def _reconstruct(
+    root: Root, chunks: Sequence[tuple[Page, ChunkRef]], position: int, fetch: Fetch, cluster: ClusterId
 ) -> bytes:
-    """Restore the chunk at `place` from the others of its group."""
-    number = place // root.group
+    """Reconstruct the chunk at `position` from its parity chunk and the other chunks of its group."""
+    number = position // root.group
     first = number * root.group
-    spare = ChunkRef(*root.spares[number])
-    others = [each for at, each in enumerate(chunks[first : first + root.group], first) if at != place]
-    blocks = [await _plain(spare, root.epoch, fetch, cluster)]
-    blocks += [await _plain(ref, page.epoch, fetch, cluster) for page, ref in others]
-    return combine(blocks, spare.length)[: chunks[place][1].length]
+    parity = ChunkRef(*root.spares[number])
+    others = [each for at, each in enumerate(chunks[first : first + root.group], first) if at != position]
+    blocks = [await _fetch_plaintext(parity, root.epoch, fetch, cluster)]
+    blocks += [await _fetch_plaintext(ref, page.epoch, fetch, cluster) for page, ref in others]
+    return combine(blocks, parity.length)[: chunks[position][1].length]
 
 
 def _blocks(file: BinaryIO, size: int, count: int) -> list[bytes]:
-    """The next `count` blocks of the file; fewer at its end, where the last one may be shorter."""
+    """Read the next `count` blocks of `size` bytes. At the end of the file there are fewer, and the last may be
+    short.
+    """
     return [block for _ in range(count) if (block := file.read(size))]
 
 
@@ -322,7 +341,7 @@ def _encoded(root: Root) -> bytes:
     plain = msgspec.msgpack.encode(root)
     if len(plain) > ROOT_BYTES_MAX - ROOT_OVERHEAD_BYTES:
         raise StoreError(
-            f"a catalog of {root.size} bytes has too many chunks for one root; raise the cluster's"
+            f"a catalog of {root.size} bytes has too many chunks for a snapshot; raise the cluster's"
             f" chunk_bytes (now {root.chunk_bytes}, at most {CHUNK_BYTES_MAX})"
         )
     return plain
@@ -330,37 +349,36 @@ def _encoded(root: Root) -> bytes:
 
 STEP_S = 2.0  # between checks
 
-FIRST_AFTER_S = 20.0  # after the first file, which others usually follow
+FIRST_AFTER_S = 20.0  # the first snapshot waits this long after the first file, since more usually follow
 
-FIRST_AFTER_MS = 10 * 60_000  # of log time: the first snapshot of a cluster without files
+FIRST_AFTER_MS = 10 * 60_000  # the log time at which a cluster without files gets its first snapshot
 
-PAUSE_MS_LEAST = 60_000
+INTERVAL_MS_MIN = 60_000
 
-BYTES_S = 4 * KIB  # average size of all snapshots per second, since replaced ones use space for another day
+BYTES_S = 4 * KIB  # the target average write rate; it is low because replaced snapshots use space for another day
 
 
 def pause_ms(size: int, changed: int = 0, versions: int = 1) -> int:
-    """How long a snapshot of this size lasts, given how many of all versions are newer.
+    """Return how long to wait before replacing a snapshot of `size` bytes that lacks `changed` of all `versions`.
 
-    The more versions are missing in it, the shorter, so a snapshot from the beginning of a large import is replaced
-    soon.
+    The more versions it lacks, the shorter the interval, so a snapshot taken early in a large import is soon replaced.
     """
     missing = min(1.0, changed / max(1, versions))
-    return max(PAUSE_MS_LEAST, int(size * 1000 / BYTES_S * max(1 / 16, (1 - missing) ** 2)))
+    return max(INTERVAL_MS_MIN, int(size * 1000 / BYTES_S * max(1 / 16, (1 - missing) ** 2)))
 
 
 class SnapshotUpkeep:
-    """The worker that keeps a recent snapshot while this node leads.
+    """The leader's worker that creates catalog snapshots periodically and deletes old ones.
 
-    The first snapshot is created soon after the first file was stored. Another one is due when something has changed
-    and the last one is old enough for its size: a minute or two for a small catalog, some hours for one of 100 MB, so
-    that all snapshots together write about `BYTES_S`. It is created earlier if many versions are missing in the last
-    one, and in any case once a day of log time (the setting `snapshot_ms`). The first one is soon followed by a second,
-    since its root is a single chunk that may be damaged. After a recovery, one is created at once.
+    The first snapshot is created soon after the first file is stored. Another is due when something has changed and the
+    last one is old enough for its size: a minute or two for a small catalog, a few hours for one of 100 MB, so that
+    snapshots write about `BYTES_S` on average. It is due earlier if the last one lacks many versions, and at the latest
+    after a day of log time (the setting `snapshot_ms`). The first snapshot is soon followed by a second, because its
+    root is a single chunk that could be damaged. After a recovery, a snapshot is created immediately.
 
     Each snapshot needs a pointer signed by a current full node; if there is none, this node signs one. The chunks of an
-    old snapshot are released when there are enough newer ones and all nodes that are not out have a newer pointer, so
-    that every pointer leads to existing chunks.
+    old snapshot are released once there are enough newer snapshots and every node that is not marked out has a newer
+    pointer, so that every pointer leads to chunks that exist.
     """
 
     name = "snapshot"
@@ -374,17 +392,22 @@ class SnapshotUpkeep:
         book: PointerBook,
         known: Callable[[NodeId], int],
     ) -> None:
-        """`known(node)`: the newest snapshot to which that node has a durable pointer; 0: none or unknown."""
+        """`known(node)` returns the number of the newest snapshot that `node` has a durable pointer to, or 0 if
+        unknown.
+        """
         self._consensus, self._catalog, self._members = context.consensus, context.catalog, context.members
         self._cluster, self._clock, self._token = context.cluster, context.clock, context.token
-        self._identity, self.maker, self._book, self._known = identity, maker, book, known
-        self._first_seen_at: float | None = None  # when the first file was seen, without any snapshot
-        self._taken_ms: dict[int, int] = {}  # when each was created, by this node's clock
-        self.sealed = SealedCatalog()  # at the last check
+        self._identity, self.maker, self._pointers, self._known = identity, maker, book, known
+        self._first_seen_at: float | None = None  # when a file was first seen while there was no snapshot
+        self._taken_ms: dict[int, int] = {}  # creation times by snapshot number, by this node's clock
+        self.sealed = SealedCatalog()  # the newest snapshot that the vaults can restore, as of the last check
         self.figures = WorkerStats()
 
     async def step(self) -> bool:
-        """Sign missing pointers, create a snapshot if one is due, and release an old one. True: something was done."""
+        """Sign missing pointers, then create a snapshot if one is due, or else drop an old one.
+
+        Returns whether a snapshot was created or dropped.
+        """
         if not self._consensus.leads:
             return False
         cluster = await asyncio.to_thread(self._catalog.cluster)
@@ -405,11 +428,13 @@ class SnapshotUpkeep:
         return not outcome.reason
 
     async def wait(self) -> None:
-        """Wait a moment. Due times are in log time, which advances ever more rarely in an idle cluster."""
+        """Sleep for `STEP_S` seconds. The worker polls because snapshots are due in log time, which advances
+        irregularly.
+        """
         await self._clock.sleep(STEP_S)
 
     async def take(self) -> None:
-        """Create a snapshot now, on any full node, and sign its pointer."""
+        """Create a snapshot now and sign its pointer. This works on any full node, not only on the leader."""
         taken = await self.maker.take()
         await self._sign([taken])
 
@@ -423,14 +448,17 @@ class SnapshotUpkeep:
         passed_ms = cluster.log_ms - last.log_ms
         if passed_ms >= period_ms:
             return True
-        if passed_ms < PAUSE_MS_LEAST:
+        if passed_ms < INTERVAL_MS_MIN:
             return False
         changed = await self._stored_since(last)
         counts = await asyncio.to_thread(self._catalog.counts)
         return (changed > 0 or len(kept) == 1) and passed_ms >= pause_ms(last.size, changed, counts.versions)
 
     async def update_sealed(self) -> None:
-        """On the leader, note which versions the vaults can restore; also while the worker is paused."""
+        """Update `latest` with the newest snapshot that a vault has a pointer to, and the number of changes since.
+
+        Does nothing unless this node is the leader. It is called even while the worker is paused.
+        """
         cluster = await asyncio.to_thread(self._catalog.cluster) if self._consensus.leads else None
         if cluster is None:
             return
@@ -457,14 +485,20 @@ class SnapshotUpkeep:
         return now - self._first_seen_at >= FIRST_AFTER_S
 
     async def _stored_since(self, snapshot: KeptSnapshot) -> int:
-        """How many versions and tombstones are newer than a snapshot, approximately: some may be deleted."""
+        """Return roughly how many versions and tombstones are newer than `snapshot`. Some may have been deleted
+        since.
+        """
         return await asyncio.to_thread(self._catalog.stored_since, snapshot.taken_at)
 
     def _is_of_earlier_generation(self, snapshot: KeptSnapshot) -> bool:
         return self._catalog.generation(snapshot.log_index).number < self._catalog.generation().number
 
     async def _sign(self, kept: Sequence[KeptSnapshot]) -> None:
-        """The newest generation wins, so the snapshots before a recovery keep the one in which they were made."""
+        """Sign a pointer to each recent snapshot in `kept` that does not have one yet.
+
+        Pointers of a newer log generation take precedence, so each pointer names the generation in which its snapshot
+        was created, not the current one.
+        """
         kept = kept[-SNAPSHOTS_KEPT:]
         logs = await asyncio.to_thread(lambda: [self._catalog.generation(each.log_index) for each in kept])
         for snapshot, log in zip(kept, logs, strict=True):
@@ -479,13 +513,13 @@ class SnapshotUpkeep:
                 size=snapshot.size,
                 public_key=b"",
             )
-            if self._book.lacks(pointer.rank):
-                self._book.add(pointer.signed(self._identity))
+            if self._pointers.lacks(pointer.rank):
+                self._pointers.add(pointer.signed(self._identity))
 
     def droppable(self, kept: Sequence[KeptSnapshot]) -> int | None:
-        """The oldest snapshot that is no longer needed, or None."""
+        """Return the number of the oldest snapshot if it is no longer needed, or None."""
         if len(kept) <= SNAPSHOTS_KEPT:
             return None
-        keepers = [each.node for each in self._members.layout.members if each.is_node and each.state != "out"]
+        nodes = [each.node for each in self._members.layout.members if each.is_node and each.state != "out"]
         oldest = kept[0].number
-        return oldest if all(self._known(node) > oldest for node in keepers) else None
+        return oldest if all(self._known(node) > oldest for node in nodes) else None

@@ -1,6 +1,6 @@
-"""The leader's task that raises the cluster's level and sets the copies on vaults.
+"""The leader's worker that raises the cluster's feature level and sets how many copies belong on vaults.
 
-It also has references counted again where a folder has got another number of copies (`catalog/folder_copies.py`).
+It also drives the recount of chunk references after a folder's number of copies changes (`catalog/folder_copies.py`).
 """
 
 from __future__ import annotations
@@ -20,15 +20,19 @@ from dfs_core.replication.workers.worker import WorkerStats
 _log = logging.getLogger(__name__)
 
 
-LOOK_S = 1.0  # as often as reports arrive
+CHECK_INTERVAL_S = 1.0  # matches the interval of node reports
 
 VAULT_COPIES = 2
 
-_TIGHT, _ROOMY = 0.95, 0.75  # shares of the space for two copies: one above the first, two below the second
+# Shares of the vaults' capacity at two copies: drop to one copy above _TIGHT, and return to two below _ROOMY.
+_TIGHT, _ROOMY = 0.95, 0.75
 
 
 class LevelUpkeep:
-    """The worker. Does nothing unless this node leads."""
+    """The worker that raises the feature level, adjusts the copies on vaults and drives recounts.
+
+    Does nothing unless this node is the leader.
+    """
 
     name = "level"
 
@@ -37,11 +41,11 @@ class LevelUpkeep:
         self.figures = WorkerStats()
 
     async def wait(self) -> None:
-        """Wait until the next check."""
-        await self._context.clock.sleep(LOOK_S)
+        """Sleep until the next check is due."""
+        await self._context.clock.sleep(CHECK_INTERVAL_S)
 
     async def step(self) -> bool:
-        """Check once. True: something was changed."""
+        """Propose the next change that is due, if there is one. Return whether a change was committed."""
         self.figures.detail = ""
         if not self._consensus.leads:
             return False
@@ -54,27 +58,27 @@ class LevelUpkeep:
         return not outcome.reason
 
     def _raise(self, layout: Layout, level: int) -> RaiseLevel | None:
-        wanted = needed_level(layout)
+        target = needed_level(layout)
         levels = self._levels.of_members()
-        if wanted <= level:
+        if target <= level:
             older = [node for node in members_below(layout, level, levels) if node in levels]
             if older:
                 names = ", ".join(node.short for node in older)
                 self.figures.detail = advised(
-                    f"{names}: an older dfs than this cluster works with", UPGRADE(it=it(len(older)))
+                    f"{names}: an older dfs than this cluster requires", UPGRADE(it=it(len(older)))
                 )
             return None
-        if why := self._levels.missing(layout, wanted):
+        if why := self._levels.missing(layout, target):
             self.figures.detail = why
             return None
-        return self._levels.raising(layout, wanted)
+        return self._levels.raising(layout, target)
 
     async def _place(self, layout: Layout, level: int) -> PlaceOnVaults | None:
         if level < KEEPS_ON_VAULTS or not (layout.vault_copies or needed_level(layout) >= KEEPS_ON_VAULTS):
             return None
         counts = await asyncio.to_thread(self._context.catalog.counts)
-        wanted = copies_on_vaults(layout, counts.chunk_bytes + counts.unreferenced_bytes)
-        return PlaceOnVaults(self._context.token(16), wanted) if wanted != layout.vault_copies else None
+        target = copies_on_vaults(layout, counts.chunk_bytes + counts.unreferenced_bytes)
+        return PlaceOnVaults(self._context.token(16), target) if target != layout.vault_copies else None
 
     async def _recount(self, level: int) -> Recount | None:
         if level < CHOOSES_COPIES or not await asyncio.to_thread(self._context.catalog.is_recounting):
@@ -83,11 +87,11 @@ class LevelUpkeep:
 
 
 def copies_on_vaults(layout: Layout, stored_bytes: int) -> int:
-    """How many copies of each chunk should be on vaults, for this amount of stored data."""
+    """Return how many copies of each chunk belong on vaults: two if `stored_bytes` fits on them twice, else one."""
     vaults = [member for member in layout.storing() if member.role == "vault"]
     if replace(layout, vault_copies=VAULT_COPIES).copies_by_kind()[0] < VAULT_COPIES:
-        return VAULT_COPIES  # there is only one vault, or one copy for them
-    alone = replace(layout, members=tuple(vaults), copies=VAULT_COPIES, vault_copies=0)
-    room = fit(alone, capacities(alone)).stored_bytes
+        return VAULT_COPIES  # at most one copy goes to vaults anyway, so space does not matter
+    vaults_only = replace(layout, members=tuple(vaults), copies=VAULT_COPIES, vault_copies=0)
+    capacity = fit(vaults_only, capacities(vaults_only)).stored_bytes
     share = _TIGHT if layout.vault_copies == VAULT_COPIES else _ROOMY
-    return VAULT_COPIES if stored_bytes <= share * room else 1
+    return VAULT_COPIES if stored_bytes <= share * capacity else 1

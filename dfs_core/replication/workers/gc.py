@@ -1,14 +1,15 @@
-"""Garbage collection and expiry, on the leader.
+"""The leader's workers for garbage collection of chunks and for expiry of old versions.
 
-Two kinds of chunks are condemned after the grace time: those whose last reference is gone, which the catalog remembers
-with the log time, and those that nodes hold but the catalog does not know, which the audit finds (`orphans.py`). The
-leader only proposes. Applying the entry checks the references again (`catalog/apply_gc.py`), and a store that relied on
-a condemned chunk is refused and sends it again. The grace time therefore only saves work, and this worker may be wrong,
-late, or run on two nodes.
+Two kinds of chunks are condemned (marked for deletion) after the grace period: those whose last reference is gone,
+which the catalog records with the log time, and orphans, which nodes hold but the catalog does not know and which the
+audit finds (`orphans.py`). The leader only proposes. Applying the entry checks the references again
+(`catalog/apply_gc.py`), and an upload that relied on a condemned chunk is rejected and sends that chunk again. The
+grace period therefore only saves work, and it is safe for this worker to be wrong or late, or to run on two nodes.
 
-An error while looking for garbage ends the round without a proposal and raises an alarm. Stores never wait: an entry
-condemns a limited number of chunks, and holders delete them independently (`chunks/gc_fence.py`). Log time advances
-with entries, which get rare in an idle cluster; if chunks are due earlier, an entry is added for that.
+An error during the search for garbage ends the round without a proposal and raises an alarm. Uploads never wait for
+garbage collection: one entry condemns a limited number of chunks, and holders delete them independently
+(`chunks/gc_fence.py`). Log time advances only with entries, which become rare in an idle cluster, so the worker appends
+an entry if chunks are due before the next one.
 """
 
 from __future__ import annotations
@@ -31,27 +32,27 @@ from dfs_core.replication.workers.worker import WorkerStats
 
 STEP_S = 1.0
 
-STORING_MS = 3000  # whatever the grace time, an unknown chunk may belong to a store that is about to be committed
+STORING_MS = 3000  # the minimum grace period of an orphan, which may belong to an upload that is about to commit
 
-CONDEMNED_AT_ONCE = 256  # in one entry, so that holders delete them in a fraction of a second
+CONDEMNED_AT_ONCE = 256  # per log entry, so that holders delete them in a fraction of a second
 
-UNKNOWN_LOOKED_AT = 4096  # in one step; the next one goes on behind them
+STEP_ORPHANS = 4096  # the next step continues after them
 
-FORGET_AFTER_S = 60.0  # stores in progress may still use an older log index
+FORGET_AFTER_S = 60.0  # deletion records are kept this much longer, for uploads that use an older log index
 
 ID_BYTES = 16
 
 
 @dataclass(frozen=True, slots=True)
 class Due:
-    """The chunks that may be condemned now, in address order, and when the next ones are due."""
+    """The chunks that may be condemned now, as (address, size) in address order, and when the next ones are due."""
 
     chunks: tuple[tuple[bytes, int], ...] = ()
-    wait_ms: int = -1  # log time until the next one is due; -1: none
+    wait_ms: int = -1  # the log time until the next chunk is due; -1 if none is waiting
 
 
 class GcWorker:
-    """The worker that collects garbage while this node leads. `round` may be called on any full node."""
+    """The worker that runs garbage collection while this node is the leader. `round` may be called on any full node."""
 
     name = "collect"
 
@@ -64,47 +65,49 @@ class GcWorker:
         slowest: Callable[[], int],
         forbidden: Callable[[], str],
     ) -> None:
-        """`unknown(limit, after)`: chunks that nodes hold but the catalog does not know, with their sizes, by address.
+        """`list_orphans(limit, after)` returns a page of chunks that nodes hold but the catalog does not know, with
+        sizes.
 
-        `slowest()`: the log index up to which all relevant nodes have deleted condemned chunks. `forbidden()`: why
-        nothing may be collected now, or an empty text.
+        `slowest()` returns the lowest GC fence: the log index up to which all relevant nodes have deleted condemned
+        chunks. `forbidden()` returns why garbage collection is paused, or "" if it is not.
         """
         self.consensus, self._catalog, self._events = context.consensus, context.catalog, context.events
         self._clock, self._token = context.clock, context.token
         self.unknown, self._slowest, self._forbidden = unknown, slowest, forbidden
         self.figures = WorkerStats()
-        self._strays = strays
-        self._after: Address | None = None  # the last unknown chunk that was looked at
+        self._orphans = strays
+        self._after: Address | None = None  # the last orphan that was examined
         self._log_ms, self._log_ms_at = -1, 0.0
-        self._ripe: tuple[int, float] | None = None  # the next horizon, and when it may be set
+        self._pending_horizon: tuple[int, float] | None = None  # the next horizon for `Forget`, and when to propose it
         self._round = asyncio.Lock()
 
     # -- the worker
 
     async def step(self) -> bool:
-        """Condemn due chunks, or forget verdicts that all nodes have carried out. True: something was done.
+        """Condemn the chunks that are due, and prune deletion records that all nodes have processed.
 
-        DfsError: the round ended without a proposal, or its outcome is unknown. It starts again.
+        Returns whether anything was done. Raises DfsError if the round failed or its outcome is unknown; the next step
+        starts it again.
         """
         if not self.consensus.leads:
-            await self._strays.save(now=True)
-            self._ripe = None
-            self.figures.waiting, self.figures.detail = 0, "the leader does it"
+            await self._orphans.save(now=True)
+            self._pending_horizon = None
+            self.figures.waiting, self.figures.detail = 0, "runs on the leader"
             return False
         self.figures.detail = self._forbidden()
         if self.figures.detail:
             return False
         condemned = await self.round()
-        return await self._forget() or condemned > 0
+        return await self._prune_records() or condemned > 0
 
     async def wait(self) -> None:
-        """Wait for a second."""
+        """Sleep until the next step is due."""
         await self._clock.sleep(STEP_S)
 
     async def round(self) -> int:
-        """Condemn due chunks and return their number. 0: none is due, or collecting is forbidden.
+        """Condemn one batch of due chunks and return their number, which is 0 if none is due or GC is paused.
 
-        DfsError: as for `step`.
+        Raises DfsError if the search or the proposal fails, or if the proposal's outcome is unknown.
         """
         async with self._round:
             cluster = await asyncio.to_thread(self._catalog.cluster)
@@ -113,84 +116,86 @@ class GcWorker:
             try:
                 due = await self._find_due(cluster)
             except DfsError as error:
-                self._events.record("error", f"nothing is collected: {error}")
+                self._events.record("error", f"garbage collection failed: {error}")
                 raise
             condemned = await self._condemn(due)
-            await self._strays.save()
+            await self._orphans.save()
             self.figures.waiting = len(due.chunks) - condemned
             self.figures.done += condemned
             if not due.chunks:
-                await self._let_time_pass(cluster, due.wait_ms)
+                await self._advance_log_time(cluster, due.wait_ms)
             return condemned
 
     # -- the parts of a step
 
     async def _find_due(self, cluster: ClusterFacts) -> Due:
-        """Up to CONDEMNED_AT_ONCE due chunks. Proposes nothing."""
+        """Find up to `CONDEMN_BATCH_CHUNKS` chunks whose grace period has passed, without proposing anything."""
         latest_ms = cluster.log_ms - cluster.settings["grace_ms"]
         rows = await asyncio.to_thread(self._catalog.unreferenced, CONDEMNED_AT_ONCE + 1)
         found = {address: size for address, size, since_ms in rows if since_ms <= latest_ms}
         waiting = [since_ms - latest_ms for _, _, since_ms in rows if since_ms > latest_ms]
-        strays, after = await self._next_strays(cluster.log_ms)
+        candidates, after = await self._next_orphans(cluster.log_ms)
         latest_ms = min(latest_ms, cluster.log_ms - STORING_MS)
-        for address, size, since_ms in strays:
+        for address, size, since_ms in candidates:
             if since_ms <= latest_ms:
                 found.setdefault(address, size)
             else:
                 waiting.append(since_ms - latest_ms)
-        if len(found) <= CONDEMNED_AT_ONCE:  # otherwise the rest of them comes next
+        if len(found) <= CONDEMNED_AT_ONCE:  # otherwise the next step reads the same orphans again
             self._after = after
         chosen = sorted(list(found.items())[:CONDEMNED_AT_ONCE])
         return Due(tuple(chosen), min(waiting, default=-1))
 
     async def _condemn(self, due: Due) -> int:
-        """Propose them and return the number of condemned chunks. 0: none, or all are referenced."""
+        """Propose to condemn the chunks in `due`. Return their number, or 0 if all turned out to be referenced."""
         if not due.chunks:
             return 0
         assert len(due.chunks) <= CONDEMN_CHUNKS_MAX
         addresses = b"".join(address for address, _ in due.chunks)
         command = Condemn(self._token(ID_BYTES), addresses, [size for _, size in due.chunks])
         outcome = await self.consensus.propose(command)
-        self._strays.drop([address for address, _ in due.chunks])
+        self._orphans.drop([address for address, _ in due.chunks])
         if outcome.reason not in ("", "referenced"):
             raise Refused(outcome.reason, outcome.text)
         return 0 if outcome.reason else len(due.chunks)
 
-    async def _next_strays(self, log_ms: int) -> tuple[list[tuple[bytes, int, int]], Address | None]:
-        """The next unknown chunks with their sizes, and the log time when each was found; and where to go on."""
-        await self._strays.load()
-        page = self.unknown(UNKNOWN_LOOKED_AT, self._after)
+    async def _next_orphans(self, log_ms: int) -> tuple[list[tuple[bytes, int, int]], Address | None]:
+        """Return the next page of orphans as (address, size, log time of discovery), and the address to continue
+        after.
+        """
+        await self._orphans.load()
+        page = self.unknown(STEP_ORPHANS, self._after)
         addresses = [address.digest for address, _ in page]
         condemned = await asyncio.to_thread(self._catalog.condemned, addresses)
         slowest = self._slowest()
         known = await asyncio.to_thread(self._catalog.known_chunks, addresses)
-        on_its_way = {address for address, index in condemned.items() if index > slowest}
-        self._strays.drop([*known, *on_its_way])
-        strays = [
-            (address.digest, size, self._strays.since(address.digest, log_ms))
+        being_deleted = {address for address, index in condemned.items() if index > slowest}
+        self._orphans.drop([*known, *being_deleted])
+        candidates = [
+            (address.digest, size, self._orphans.since(address.digest, log_ms))
             for address, size in page
-            # The scrub of its holder finds one with an impossible size.
-            if address.digest not in known | on_its_way and 0 < size <= SEALED_BYTES_MAX
+            # A chunk with an impossible size is left to its holder's scrub.
+            if address.digest not in known | being_deleted and 0 < size <= SEALED_BYTES_MAX
         ]
-        return strays, page[-1][0] if len(page) == UNKNOWN_LOOKED_AT else None
+        return candidates, page[-1][0] if len(page) == STEP_ORPHANS else None
 
-    async def _forget(self) -> bool:
-        """Forget verdicts that all nodes carried out some time ago."""
+    async def _prune_records(self) -> bool:
+        """Prune the deletion records that all nodes processed at least `FORGET_AFTER_S` ago. Return whether it did."""
         now = self._clock.now()
-        if self._ripe is None:
+        if self._pending_horizon is None:
             horizon = await asyncio.to_thread(self._catalog.forgettable, self._slowest())
             if horizon:
-                self._ripe = (horizon, now + FORGET_AFTER_S)
+                self._pending_horizon = (horizon, now + FORGET_AFTER_S)
             return False
-        horizon, ripe_at = self._ripe
-        if now < ripe_at:
+        horizon, due_at = self._pending_horizon
+        if now < due_at:
             return False
-        self._ripe = None
+        self._pending_horizon = None
         outcome = await self.consensus.propose(Forget(self._token(ID_BYTES), horizon))
         return not outcome.reason
 
-    async def _let_time_pass(self, cluster: ClusterFacts, wait_ms: int) -> None:
-        """Add an entry if something is due before log time advances by itself."""
+    async def _advance_log_time(self, cluster: ClusterFacts, wait_ms: int) -> None:
+        """Append a Tick entry to advance log time, if `wait_ms` of real time have passed without a new entry."""
         now = self._clock.now()
         if cluster.log_ms != self._log_ms:
             self._log_ms, self._log_ms_at = cluster.log_ms, now
@@ -198,25 +203,26 @@ class GcWorker:
             await self.consensus.propose(Tick(bytes(ID_BYTES)))
 
 
-STEP_VERSIONS = 1024  # read in one step: some milliseconds
+STEP_VERSIONS = 1024  # read in one step, which takes a few milliseconds
 
-STEP_COMMANDS = 64  # proposed in one step; applying them delays other proposals
+STEP_COMMANDS = 64  # proposed in one step; limited because applying them delays other proposals
 
-PARTS_PERIOD_MS = 600_000  # of log time between searches for abandoned uploads
+PARTS_PERIOD_MS = 600_000  # the log time between searches for abandoned multipart uploads
 
 
 class Expiry:
-    """The worker that deletes expired versions and abandoned stores, while this node leads.
+    """The leader's worker that deletes expired versions and abandoned uploads.
 
-    It goes through all histories in key order, a few versions in each step. Proposals name the versions explicitly, and
-    applying checks the retention again, so a wrong or repeated proposal deletes nothing that should stay. Ages are in
-    log time, which stands still while the cluster is off. What S3 shows of a bucket with versioning never expires.
+    It scans the histories of all keys in key order, a few versions per step. Proposals name the versions explicitly,
+    and applying them checks the retention policy again, so a wrong or repeated proposal deletes nothing that should
+    stay. Ages are measured in log time, which stands still while the cluster is off. Versions that are visible through
+    S3 in a bucket with versioning never expire.
     """
 
     name = "expire"
 
     def __init__(self, context: FullContext, reader: FileReader, forbidden: Callable[[], str] = str) -> None:
-        """`forbidden()`: why nothing may expire now, or an empty text."""
+        """`forbidden()` returns why expiry is paused, or "" if it is not."""
         self._consensus, self._catalog, self._forbidden = context.consensus, context.catalog, forbidden
         self._reader = reader
         self._clock, self._token = context.clock, context.token
@@ -225,9 +231,9 @@ class Expiry:
         self._parts_due_ms = 0
 
     async def step(self) -> bool:
-        """Check the next few versions and all stores in progress. True: something expired.
+        """Check the next few versions and all uploads in progress. Return whether anything expired.
 
-        Does nothing unless this node leads. After an error of `Consensus.propose`, the same versions are checked again.
+        Does nothing unless this node is the leader. If a proposal fails, the next step checks the same versions again.
         """
         self.figures.detail = self._forbidden()
         if not self._consensus.leads or self.figures.detail:
@@ -235,12 +241,12 @@ class Expiry:
         cluster = await asyncio.to_thread(self._catalog.cluster)
         if cluster is None:
             return False
-        commands = await asyncio.to_thread(self._silent, cluster)
-        commands += await asyncio.to_thread(self._parts, cluster)
+        commands = await asyncio.to_thread(self._abandon_idle_uploads, cluster)
+        commands += await asyncio.to_thread(self._purge_stale_parts, cluster)
         due, after = await asyncio.to_thread(self._due, cluster)
         commands += due
         outcomes = await self._propose(commands[:STEP_COMMANDS])
-        if len(commands) <= STEP_COMMANDS:  # otherwise continue with the rest
+        if len(commands) <= STEP_COMMANDS:  # otherwise the next step reads the same versions again
             self._after = after
         ended = sum(not outcome.reason for outcome in outcomes)
         self.figures.done += ended
@@ -248,20 +254,23 @@ class Expiry:
         return ended > 0
 
     async def wait(self) -> None:
-        """Wait for a second. A million versions are checked in a quarter of an hour."""
+        """Sleep for a second between steps. At this rate, a million versions are checked in a quarter of an hour."""
         await self._clock.sleep(STEP_S)
 
     async def _propose(self, commands: Sequence[AnyCommand]) -> list[Outcome]:
-        """Propose them together, so that they share an entry."""
+        """Propose `commands` concurrently, so that they share a log entry, and return their outcomes."""
         return await asyncio.gather(*(self._consensus.propose(command) for command in commands))
 
-    def _silent(self, cluster: ClusterFacts) -> list[AnyCommand]:
+    def _abandon_idle_uploads(self, cluster: ClusterFacts) -> list[AnyCommand]:
         latest_ms = cluster.log_ms - cluster.settings["upload_silence_ms"]
-        silent = [upload for upload in self._catalog.uploads() if upload.touched_ms <= latest_ms]
-        return [Abandon(self._token(ID_BYTES), upload.version_id) for upload in silent[:STEP_COMMANDS]]
+        idle = [upload for upload in self._catalog.uploads() if upload.touched_ms <= latest_ms]
+        return [Abandon(self._token(ID_BYTES), upload.version_id) for upload in idle[:STEP_COMMANDS]]
 
-    def _parts(self, cluster: ClusterFacts) -> list[AnyCommand]:
-        """Parts of abandoned uploads. They are searched every few minutes, and until none is left."""
+    def _purge_stale_parts(self, cluster: ClusterFacts) -> list[AnyCommand]:
+        """Return the commands that purge the parts of abandoned multipart uploads.
+
+        Once a search finds none, the next search waits for `PARTS_PERIOD_MS` of log time.
+        """
         if cluster.log_ms < self._parts_due_ms:
             return []
         parts = self._catalog.silent_parts(cluster.log_ms - PARTS_KEPT_MS, STEP_COMMANDS)
@@ -271,13 +280,15 @@ class Expiry:
         return [Remove(self._token(ID_BYTES), part, wall_ms, purge=True) for part in parts]
 
     def _due(self, cluster: ClusterFacts) -> tuple[list[AnyCommand], str]:
-        """The expired ones of the next few versions, and where to continue.
+        """Scan the next few keys. Return the commands that delete their expired versions, and the key to continue
+        after.
 
-        At most EXPIRE_VERSIONS_MAX of one key, the oldest first; such a key is checked again before the next one.
+        One command deletes at most the oldest `EXPIRE_VERSIONS_MAX` versions of a key. If the key has more, the next
+        scan starts with it again.
         """
         policy = Policy.of(cluster.settings)
         locked, buckets = self._catalog.locked(), BucketVersions(self._reader)
-        histories, go_on = self._catalog.histories(self._after, STEP_VERSIONS)
+        histories, next_after = self._catalog.histories(self._after, STEP_VERSIONS)
         commands: list[AnyCommand] = []
         before = self._after
         for key, rows in histories:
@@ -290,11 +301,14 @@ class Expiry:
             if len(numbers) > EXPIRE_VERSIONS_MAX or len(commands) >= STEP_COMMANDS:
                 return commands, before if len(numbers) > EXPIRE_VERSIONS_MAX else key
             before = key
-        return commands, go_on
+        return commands, next_after
 
 
 def without(numbers: Sequence[int], rows: Sequence[Aged], kept: Collection[int]) -> list[int]:
-    """The numbers that are not kept. A removal stays, too, while an older version does: it says that it is removed."""
+    """Return the version `numbers` that may be deleted, given that the versions in `kept` must stay.
+
+    A tombstone that is newer than a kept version stays too, or the removed file would reappear.
+    """
     oldest = next((row.number for row in rows if row.number in kept), rows[-1].number)
-    removals = {row.number for row in rows if row.removed and row.number > oldest}
-    return [number for number in numbers if number not in kept and number not in removals]
+    tombstones = {row.number for row in rows if row.removed and row.number > oldest}
+    return [number for number in numbers if number not in kept and number not in tombstones]

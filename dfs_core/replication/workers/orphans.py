@@ -1,12 +1,13 @@
-"""Since when nodes hold chunks that the catalog does not know.
+"""Track when each orphan was first seen. An orphan is a chunk that a node holds but the catalog does not know.
 
-Stores that failed leave such chunks, and so do machines that slept while files were deleted. Each waits for the grace
-time, since it may belong to a store in progress. That time must not begin anew whenever the machine sleeps again, this
-node restarts, or another node leads. So a chunk that no node lists at the moment is remembered, and each full node
-saves what it saw while it led. A node that leads for the first time begins anew; as there are few voters, one of them
-soon leads again.
+Failed uploads leave orphans, and so do machines that were asleep while files were deleted. An orphan is deleted only
+after the grace period, because it may belong to an upload in progress. That period must not restart whenever the
+machine sleeps again, this node restarts, or the leader changes. An orphan is therefore remembered even while no node
+lists it, and each full node saves what it saw as leader. A node that becomes leader for the first time starts from
+scratch, but there are few voters, so a former leader is soon elected again.
 
-Both lists are limited. Chunks that do not fit begin to wait when others are gone.
+The lists in memory and on disk are both limited. The grace period of an orphan that does not fit starts when others are
+gone.
 """
 
 from __future__ import annotations
@@ -26,22 +27,22 @@ from dfs_core.store.node_state import NodeState
 
 NAME = "strays"
 KEPT_MAX = 65_536
-SAVED_MAX = 16_384  # half a MB
+SAVED_MAX = 16_384  # about half a MB
 SAVE_S = 600.0
-GONE_MS = 30 * 86_400_000  # one that is due for so long is on no node any more, since all others are condemned
+GONE_MS = 30 * 86_400_000  # an orphan this long overdue is on no node any more, or it would have been condemned
 
 
 class OrphanTracker:
-    """Use it only in the event loop, after `load`."""
+    """Remembers the log time at which each orphan chunk was first seen. Use it only in the event loop, after `load`."""
 
     def __init__(self, state: NodeState, catalog: CatalogReader, clock: Clock) -> None:
         self._state, self._catalog, self._clock = state, catalog, clock
-        self._since_ms: dict[bytes, int] = {}  # by address, the oldest first
+        self._since_ms: dict[bytes, int] = {}  # by address, oldest first
         self._loaded = self._changed = False
         self._saved_at = clock.now()
 
     async def load(self) -> None:
-        """Read what this node saved. Does nothing the second time. StoreError."""
+        """Load the saved discovery times, unless they are loaded already. Raises StoreError if they cannot be read."""
         if self._loaded:
             return
         saved = await asyncio.to_thread(self._state.get, NAME)
@@ -51,7 +52,9 @@ class OrphanTracker:
         self._loaded = True
 
     def since(self, address: bytes, log_ms: int) -> int:
-        """The log time at which this chunk was found first. `log_ms`: the current one."""
+        """Return the log time at which the orphan was first seen. A new orphan is recorded with the current
+        `log_ms`.
+        """
         since_ms = self._since_ms.get(address)
         if since_ms is not None:
             return since_ms
@@ -61,14 +64,17 @@ class OrphanTracker:
         return log_ms
 
     def drop(self, addresses: Sequence[bytes]) -> None:
-        """These are condemned, or the catalog knows them. If they are found again, they wait again."""
+        """Stop tracking chunks that were condemned or that the catalog now knows.
+
+        If one is found as an orphan again, its grace period restarts.
+        """
         for address in addresses:
             self._changed |= self._since_ms.pop(address, None) is not None
 
     async def save(self, *, now: bool = False) -> None:
-        """Write changes to disk, if the last time is a while ago or `now` is set. StoreError.
+        """Write changes to disk, at most once in `SAVE_S` seconds unless `now` is true.
 
-        A full disk is no error: deleting must go on.
+        Raises StoreError if the write fails. A full disk is ignored, because garbage collection must continue.
         """
         if not self._changed or not (now or self._clock.now() - self._saved_at >= SAVE_S):
             return
@@ -82,7 +88,7 @@ class OrphanTracker:
             await asyncio.to_thread(self._state.put, NAME, msgspec.msgpack.encode(by_time))
 
     def _outdated(self, since_ms: dict[bytes, int]) -> list[bytes]:
-        """Those that belong to files by now, and those that are gone."""
+        """Return the tracked chunks that are referenced by now, or so long overdue that no node can still hold them."""
         cluster = self._catalog.cluster()
         if cluster is None:
             return []

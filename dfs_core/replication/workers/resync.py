@@ -1,13 +1,13 @@
-"""Repair: making missing copies, moving copies after layout changes, and deleting misplaced ones.
+"""Repair: create missing copies, move copies after layout changes, and delete misplaced ones.
 
-The leader's audit compares the inventories of all nodes with the catalog and tells each node which chunks it lacks. The
-node fetches them itself, since it knows its free space and bandwidth. Stores and reads also report missing copies;
-those of absent holders are sent when the holders return.
+The leader's audit compares the inventories of all nodes with the catalog and notifies each node of the chunks that it
+lacks. The node fetches them itself, because it knows its own free space and bandwidth. Uploads and downloads also
+report missing copies; a copy for an unreachable holder is sent when that holder returns.
 
-There are two workers and one queue on disk, sorted by the number of copies. `Resync` handles chunks with fewer copies
-than wanted and does not rest. `Rebalance` handles complete chunks in the wrong place, then deletes misplaced copies.
-Each can be paused and paced; both share the cluster's limit `repair_bytes_s`. Failed items wait for 1 s to 15 min, or
-until a peer returns. Vaults do all of this, too, since it needs no secrets.
+Two workers share one on-disk queue, which is sorted by the number of existing copies. `Resync` handles under-replicated
+chunks and is not throttled. `Rebalance` handles chunks that have enough copies but on the wrong nodes, and then deletes
+the misplaced copies. Each can be paused and throttled, and both share the cluster's limit `repair_bytes_s`. A failed
+item is retried after 1 s to 15 min, or when a peer returns. Vaults do all of this too, since it needs no secrets.
 """
 
 from __future__ import annotations
@@ -57,59 +57,60 @@ from dfs_core.store.node_state import COPIES_UNKNOWN, Item, ResyncQueue
 _log = logging.getLogger(__name__)
 
 
-ARRIVED_MAX = 65_536  # items that are not on disk yet; the audit finds the others again
+BUFFERED_MAX = 65_536  # items not written to disk yet; any excess is dropped, and the audit finds it again
 
-LOOK_S = 0.5  # between checks of a queue in which everything waits
+POLL_S = 0.5  # how often to check the queue while no item is due
 
 
 class PendingCopies:
-    """The queue of missing copies, and items that are not in it yet.
+    """The repair queue of missing copies: the on-disk queue and an in-memory buffer in front of it.
 
-    Stores and reads add items without waiting; they are written to disk a moment later. The leader's audit is answered
-    only after its items are on disk.
+    An item is a chunk address and the node that lacks the chunk. Uploads and downloads add items without waiting, and
+    these are written to disk shortly afterwards. Items from the leader's audit are acknowledged only once they are on
+    disk.
     """
 
     def __init__(self, context: NodeContext, queue: ResyncQueue, length: Callable[[int], None]) -> None:
-        """`length` is called with the number of items after each change."""
+        """`length` is called with the number of items in the queue after each change."""
         self._node, self._clock, self._queue, self._length = context.node, context.clock, queue, length
-        self._arrived: dict[Item, int] = {}  # with the known copies; ordered for simulations
-        self._returned: dict[NodeId | None, None] = {None: None}  # after a start, everything is tried once
-        self._sourceless: dict[NodeId, None] = {}  # holders that wait for a chunk that nobody had
+        self._buffered: dict[Item, int] = {}  # each item's number of known copies; ordered for simulations
+        self._returned: dict[NodeId | None, None] = {None: None}  # holders to retry now; None means all, as at startup
+        self._sourceless: dict[NodeId, None] = {}  # holders waiting for a chunk that no reachable node had
         self._wakes: list[asyncio.Event] = []
         self._flushing = asyncio.Lock()
-        self.returns = 0  # how often a peer has returned, to repeat attempts that began before that
+        self.returns = 0  # counts peer returns, so that attempts which began before one are retried
 
     # -- events
 
     def owe(self, address: Address, holder: NodeId, copies: int = COPIES_UNKNOWN) -> None:
-        """Note that `holder` lacks its copy of this chunk, of which this many others are known.
+        """Queue a repair because `holder` lacks its copy of a chunk. `copies` is the number of other known copies.
 
-        Written to disk later.
+        The item is written to disk later.
         """
-        if len(self._arrived) < ARRIVED_MAX:
-            self._arrived[address, holder] = copies
+        if len(self._buffered) < BUFFERED_MAX:
+            self._buffered[address, holder] = copies
         self._wake()
 
     async def owe_here(self, addresses: Sequence[Address], copies: Sequence[int]) -> None:
-        """This node lacks these chunks; the values are the known copies. Durable on return.
+        """Durably queue chunks that this node lacks. `copies` has the number of known copies of each.
 
-        StoreError, StoreFull: some are not written.
+        Raises StoreError if some items cannot be written, for example because the disk is full.
         """
         for number in sorted(set(copies)):
             items = [(address, self._node) for address, known in zip(addresses, copies, strict=True) if known == number]
             await asyncio.to_thread(self._queue.add_all, items, self._clock.wall(), min(number, COPIES_MAX))
-        self._tell_length()
+        self._report_length()
         self._wake()
 
     def returned(self, peer: NodeId) -> None:
-        """A peer is back: its items, and those that need a source, are due now."""
+        """Make the items for `peer` due now, along with those that need a source, because `peer` is reachable again."""
         self._returned |= dict.fromkeys((peer, self._node, *self._sourceless))
         self._sourceless.clear()
         self.returns += 1
         self._wake()
 
     def hurry(self) -> None:
-        """All items are due now."""
+        """Make all items due now, regardless of their backoff."""
         self._returned[None] = None
         self.returns += 1
         self._wake()
@@ -117,89 +118,103 @@ class PendingCopies:
     # -- for the workers
 
     def listen(self) -> asyncio.Event:
-        """An event for one worker, which is set when there may be work."""
+        """Return a new event for one worker, which is set whenever there may be new work."""
         event = asyncio.Event()
         self._wakes.append(event)
         return event
 
     async def wait(self, event: asyncio.Event) -> None:
-        """Wait for this event, for a short time at most, since items become due by themselves."""
+        """Wait for `event`, but only briefly, because items also become due when their backoff expires."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(LOOK_S):
+            async with asyncio.timeout(POLL_S):
                 await event.wait()
 
     async def flush(self) -> None:
-        """Write new items to the queue. StoreError, StoreFull: they are kept and written later."""
+        """Write the buffered items to the on-disk queue. If that raises StoreError, they stay buffered for the next
+        call.
+        """
         async with self._flushing:
             while self._returned:
                 returned = next(iter(self._returned))
                 await asyncio.to_thread(self._queue.hurry, returned, self._clock.wall())
                 self._returned.pop(returned, None)
-            for copies in sorted(set(self._arrived.values())):
-                arrived = [item for item, known in self._arrived.items() if known == copies]
-                await asyncio.to_thread(self._queue.add_all, arrived, self._clock.wall(), copies)
-                for item in arrived:  # after writing, so that a full disk loses nothing
-                    self._arrived.pop(item, None)
-            self._tell_length()
+            for copies in sorted(set(self._buffered.values())):
+                items = [item for item, known in self._buffered.items() if known == copies]
+                await asyncio.to_thread(self._queue.add_all, items, self._clock.wall(), copies)
+                for item in items:  # only after the write, so that a full disk loses nothing
+                    self._buffered.pop(item, None)
+            self._report_length()
 
     async def take(self, limit: int, least: int, most: int) -> list[Item]:
-        """The next items of chunks with this many copies. Return each with `done`, `failed` or `give_back`."""
-        if not self.length(least, most):  # mostly: an idle node should need no threads and no queries
+        """Take up to `limit` due items whose chunks have between `least` and `most` copies.
+
+        The caller must hand each item back with `done`, `failed` or `requeue`.
+        """
+        if not self.length(least, most):  # the usual case: an idle node should need no threads or queries
             return []
         return await asyncio.to_thread(self._queue.take, self._clock.wall(), limit, least, most)
 
     async def done(self, items: Sequence[Item]) -> None:
-        """These items are finished."""
+        """Remove completed items from the queue."""
         await asyncio.to_thread(self._queue.done, items)
-        self._tell_length()
+        self._report_length()
 
     async def failed(self, item: Item, error: str, returns: int, *, sourceless: bool = False) -> None:
-        """The item failed. `returns`: the value of `self.returns` when it began.
+        """Record that `item` failed, and schedule a retry. `returns` is the value of `self.returns` when the attempt
+        began.
 
-        `sourceless`: no node had the chunk, so it is tried again when any peer returns.
+        `sourceless` means that no reachable node had the chunk, so it is retried as soon as any peer returns.
         """
         address, holder = item
         if sourceless:
             self._sourceless[holder] = None
-        _log.debug("chunk %s for %s waits: %s", address.short, holder.short, error)
+        _log.debug("cannot copy chunk %s to %s, will retry: %s", address.short, holder.short, error)
         await asyncio.to_thread(self._queue.failed, address, holder, self._clock.wall(), error)
-        if returns != self.returns:  # after the flush, which may have made other items due
+        if returns != self.returns:  # a peer returned during the attempt, possibly before a flush: retry now
             self._returned[holder] = None
             self._wake()
 
     async def postpone(self, holder: NodeId, error: str, returns: int) -> None:
-        """This holder is away: all its items wait for it, and hold up no others. `returns`: as for `failed`."""
-        _log.debug("what %s lacks waits: %s", holder.short, error)
+        """Postpone all items for the unreachable `holder`, so that they do not hold up others.
+
+        `returns` is the value of `self.returns` when the failed attempt began.
+        """
+        _log.debug("postponing the repairs for %s: %s", holder.short, error)
         await asyncio.to_thread(self._queue.postpone, holder, self._clock.wall(), error)
         if returns != self.returns:
             self._returned[holder] = None
             self._wake()
 
     async def forget(self, addresses: Sequence[Address]) -> None:
-        """These chunks are deleted everywhere. Otherwise a node that is slower, or holds them, would give them back."""
+        """Drop the items of chunks that garbage collection has deleted.
+
+        Otherwise repair would fetch them back from a node that is slower to delete, or that has a deletion hold.
+        """
         gone = frozenset(addresses)
-        for item in [item for item in self._arrived if item[0] in gone]:
-            del self._arrived[item]
+        for item in [item for item in self._buffered if item[0] in gone]:
+            del self._buffered[item]
         if self.length():
             await asyncio.to_thread(self._queue.forget, addresses)
-            self._tell_length()
+            self._report_length()
 
     def give_back(self, items: Sequence[Item]) -> None:
-        """Nobody works on these items any more. Finished ones are ignored."""
+        """Return taken items to the queue unprocessed. Items that are already done are ignored."""
         self._queue.give_back(items)
 
     async def oldest_s(self, least: int, most: int) -> float:
-        """The age of the oldest item of chunks with this many copies; -1: there is none."""
+        """Return the age of the oldest item whose chunk has between `least` and `most` copies, or -1 if there is
+        none.
+        """
         if not self.length(least, most):
             return -1.0
         oldest = await asyncio.to_thread(self._queue.oldest, self._clock.wall(), least, most)
         return -1.0 if oldest is None else oldest
 
     def length(self, least: int = 0, most: int = COPIES_MAX) -> int:
-        """The number of items of chunks with this many copies in the queue."""
+        """Return the number of queued items whose chunks have between `least` and `most` copies."""
         return self._queue.length(least, most)
 
-    def _tell_length(self) -> None:
+    def _report_length(self) -> None:
         self._length(self._queue.length())
 
     def _wake(self) -> None:
@@ -208,9 +223,10 @@ class PendingCopies:
 
 
 class Mover:
-    """Moves one chunk: fetches it for this node, or sends it to another one. Can be cancelled and repeated.
+    """Transfers chunks for repair: fetches them for this node, or sends them to another node.
 
-    All data is compared with its address and counts for the cluster's repair limit.
+    Every transfer can be cancelled and repeated safely. All data is verified against its address and counts towards the
+    cluster's repair bandwidth limit.
     """
 
     def __init__(
@@ -223,99 +239,105 @@ class Mover:
         restored: Callable[[Address, int], None],
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]],
     ) -> None:
-        """`restored` is called with each chunk that was fetched for this node, and its size.
+        """`restored` is called with the address and size of each chunk that was fetched for this node.
 
-        `referenced` returns which chunks the catalog refers to; all of them on nodes without a catalog.
+        `referenced` returns, for each address, whether the catalog references it. On a node without a catalog it
+        returns True for all.
         """
         self.node, self._peers, self._members = context.node, context.peers, context.members
         self._store, self._chunks, self._bandwidth = store, chunks, bandwidth
         self._restored, self._referenced = restored, referenced
         self._window = Budget(MOVED_WINDOW_BYTES)
-        self._size_bytes = CHUNK_BYTES_DEFAULT  # of the last chunk, as an estimate for the next
-        self._alone_until: dict[NodeId, float] = {}  # nodes that could not take many chunks together
+        self._size_bytes = CHUNK_BYTES_DEFAULT  # the size of the last chunk, as an estimate for the next
+        self._unbatched_until: dict[NodeId, float] = {}  # nodes for which a batch failed recently
 
     async def settle(self, address: Address, holder: NodeId) -> int:
-        """Ensure that the holder has the chunk, if it should. Returns the number of bytes moved.
+        """Make sure that `holder` has a copy of the chunk, if it still needs one. Return the number of bytes
+        transferred.
 
-        DfsError: it is not possible now. Nothing is deleted; a damaged copy of this node is moved to quarantine first.
+        Raises DfsError if that is not possible now. Nothing is deleted: a damaged local copy is quarantined before it
+        is replaced.
         """
         member = self._members.member(holder)
         if member is None or not member.placed:
             return 0
-        guess = self._size_bytes
-        await self._window.take(guess)
+        estimate = self._size_bytes
+        await self._window.take(estimate)
         try:
-            return await (self._restore(address) if holder == self.node else self._hand_over(address, holder))
+            return await (self._restore(address) if holder == self.node else self._send_one(address, holder))
         except (ChunkNotFound, ChunkCorrupt, PeerError) as error:
-            # A vault has no catalog. It forgets what no node has: if that is needed, the audit tells its holder.
+            # A vault has no catalog, so it drops a chunk that no node has. If the chunk is needed, the audit reports it
+            # to its holder again.
             here = self._members.member(self.node)
-            vault_forgets = isinstance(error, ChunkNotFound) and here is not None and here.role == "vault"
-            if (await self._referenced([address]))[0] and not vault_forgets:
+            vault_drops = isinstance(error, ChunkNotFound) and here is not None and here.role == "vault"
+            if (await self._referenced([address]))[0] and not vault_drops:
                 raise
-            return 0  # collected meanwhile
+            return 0  # garbage collected in the meantime
         finally:
-            self._window.give_back(guess)
+            self._window.give_back(estimate)
 
     async def restore_small(self, addresses: Sequence[Address]) -> dict[Address, int]:
-        """Fetch small chunks that this node lacks, many with one message, and sync them together.
+        """Fetch small chunks that this node lacks in batches, and fsync them together.
 
-        Returns the sizes of those that are here now. `settle` does the same for the others, or tells what is wrong.
+        Returns the sizes of the chunks that were fetched. Call `ensure_copy` for the others, which also reports errors.
         """
         member = self._members.member(self.node)
-        if not addresses or member is None or not member.placed or not self._takes_many(self.node):
+        if not addresses or member is None or not member.placed or not self._can_batch(self.node):
             return {}
-        room = self._room()
-        await self._window.take(room)
+        batch_bytes = self._batch_bytes()
+        await self._window.take(batch_bytes)
         try:
             there = await self._store.which_here(addresses)
             absent = [address for address, is_there in zip(addresses, there, strict=True) if not is_there]
-            await self._bandwidth.take(room)
+            await self._bandwidth.take(batch_bytes)
             size = 0
             try:
-                found = await self._chunks.fetch_small(absent, room)
+                found = await self._chunks.fetch_small(absent, batch_bytes)
                 size = sum(map(len, found.values()))
             finally:
-                self._bandwidth.give_back(room - size)
+                self._bandwidth.give_back(batch_bytes - size)
             await self._store.put_many(list(found.items()), verify=False)
         except StoreError:
-            self._avoid(self.node)
+            self._disable_batching(self.node)
             return {}
         finally:
-            self._window.give_back(room)
+            self._window.give_back(batch_bytes)
         for address, data in found.items():
             self._restored(address, len(data))
         return {address: len(data) for address, data in found.items()}
 
     async def hand_over_small(self, items: Sequence[Item]) -> dict[Item, int]:
-        """Give other nodes their copies: each is asked once which it lacks, and gets small chunks with one message.
+        """Send small chunks to the nodes that lack them, with one query and one batch per node.
 
-        Returns the bytes sent for those that are there now. `settle` does the same for the others, or tells what is
-        wrong.
+        Returns the bytes sent for each item that is now complete. Call `ensure_copy` for the others, which also reports
+        errors.
         """
-        owed: dict[NodeId, list[Address]] = {}
+        by_holder: dict[NodeId, list[Address]] = {}
         for address, holder in items:
             member = self._members.member(holder)
             if holder != self.node and member is not None and member.placed:
-                owed.setdefault(holder, []).append(address)
-        settled: dict[Item, int] = {}
-        for holder, addresses in owed.items():
+                by_holder.setdefault(holder, []).append(address)
+        completed: dict[Item, int] = {}
+        for holder, addresses in by_holder.items():
             if self._chunks.distance(holder):
-                del addresses[FAR_TOGETHER:]
+                del addresses[DISTANT_BATCH_CHUNKS:]
             answer = await self._chunks.held_by(addresses, [holder], self._chunks.fence.newest)
             if holder in answer:
-                settled |= {(address, holder): 0 for address in answer[holder]}
+                completed |= {(address, holder): 0 for address in answer[holder]}
                 lacking = [address for address in addresses if address not in answer[holder]]
-                settled |= {(address, holder): size for address, size in (await self._send(holder, lacking)).items()}
-        return settled
+                completed |= {
+                    (address, holder): size for address, size in (await self._send_batch(holder, lacking)).items()
+                }
+        return completed
 
-    async def _send(self, holder: NodeId, addresses: Sequence[Address]) -> dict[Address, int]:
-        """Send those that are small, intact and here. Returns their sizes."""
-        if self._peers.protocol(holder) < CHUNKS_TOGETHER or not self._takes_many(holder):
+    async def _send_batch(self, holder: NodeId, addresses: Sequence[Address]) -> dict[Address, int]:
+        """Send `holder` one batch with those chunks that are small and intact on this node. Return their sizes."""
+        if self._peers.protocol(holder) < CHUNKS_TOGETHER or not self._can_batch(holder):
             return {}
-        room = min(self._room(), FAR_TOGETHER_BYTES if self._chunks.distance(holder) else TOGETHER_BYTES)
-        await self._window.take(room)
+        batch_bytes = min(self._batch_bytes(), DISTANT_BATCH_BYTES if self._chunks.distance(holder) else BATCH_BYTES)
+        await self._window.take(batch_bytes)
         try:
-            found = await self._store.get_many(addresses, room)
+            found = await self._store.get_many(addresses, batch_bytes)
             parts = await asyncio.to_thread(intact, addresses, found)
             sizes = {address: len(part) for address, part in zip(addresses, parts, strict=True) if part}
             size = sum(sizes.values())
@@ -325,41 +347,44 @@ class Mover:
                 request = StoreChunks(digests, list(sizes.values()), size, self._chunks.fence.newest)
                 await self._peers.send_bytes(holder, request, b"".join(parts), timeout_s=SEND_TIMEOUT_S)
         except DfsError:
-            self._avoid(holder)
+            self._disable_batching(holder)
             return {}
         finally:
-            self._window.give_back(room)
+            self._window.give_back(batch_bytes)
         return sizes
 
     def is_away(self, node: NodeId) -> bool:
-        """Whether this other node cannot be reached."""
+        """Return whether `node` is another node that this node cannot reach."""
         return node != self.node and node not in self._peers.alive()
 
-    def _takes_many(self, node: NodeId) -> bool:
-        return self._alone_until.get(node, 0.0) <= asyncio.get_running_loop().time()
+    def _can_batch(self, node: NodeId) -> bool:
+        return self._unbatched_until.get(node, 0.0) <= asyncio.get_running_loop().time()
 
-    def _avoid(self, node: NodeId) -> None:
-        """It is full, for example: for a while it gets chunks one by one, with a pause after each failure."""
-        self._alone_until[node] = asyncio.get_running_loop().time() + ALONE_S
+    def _disable_batching(self, node: NodeId) -> None:
+        """Stop using batches for `node` for a while, because one failed, for example on a full disk.
 
-    def _room(self) -> int:
-        """The bytes that may move together: at most what may move in a second."""
-        return min(TOGETHER_BYTES, self._bandwidth.limit or TOGETHER_BYTES)
+        Its chunks are then transferred one by one, with a backoff after each failure.
+        """
+        self._unbatched_until[node] = asyncio.get_running_loop().time() + UNBATCHED_S
+
+    def _batch_bytes(self) -> int:
+        """Return the maximum size of a batch, which is at most what the bandwidth limit allows in one second."""
+        return min(BATCH_BYTES, self._bandwidth.limit or BATCH_BYTES)
 
     def pace_in_words(self) -> str:
-        """The reason for waiting, for users. Empty if there is none."""
+        """Return the repair bandwidth limit as text for users, or "" if there is no limit."""
         limit = self._bandwidth.limit
         return f"at most {limit:,} bytes a second" if limit else ""
 
     async def _restore(self, address: Address) -> int:
-        """Replace this node's missing or damaged copy."""
-        await self._store.settle([address])  # one that was never synced can be read, but does not count
+        """Replace this node's copy of a chunk if it is missing or damaged. Return the number of bytes fetched."""
+        await self._store.settle([address])  # a copy that was never fsynced is readable but does not count
         try:
             await self._store.get(address)
         except ChunkCorrupt:
             await self._store.quarantine(address)
         except ChunkNotFound:
-            if await self._take_back(address):
+            if await self._restore_from_hold(address):
                 return 0
         else:
             return 0
@@ -368,8 +393,8 @@ class Mover:
         self._restored(address, len(data))
         return len(data)
 
-    async def _take_back(self, address: Address) -> bool:
-        """Store a chunk again that this vault was ordered to delete and still holds. False: there is none."""
+    async def _restore_from_hold(self, address: Address) -> bool:
+        """Restore a chunk from this vault's deletion hold. Return False if the hold has no intact copy."""
         try:
             held = await self._store.recall(address)
         except (ChunkNotFound, ChunkCorrupt):
@@ -377,7 +402,7 @@ class Mover:
         await self._store.put(address, held, verify=False)
         return True
 
-    async def _hand_over(self, address: Address, holder: NodeId) -> int:
+    async def _send_one(self, address: Address, holder: NodeId) -> int:
         reply = await self._peers.call(
             holder, AskChunks(address.digest, self._chunks.fence.newest), timeout_s=ASK_TIMEOUT_S
         )
@@ -390,136 +415,141 @@ class Mover:
         return len(data)
 
     async def _fetch(self, address: Address, *, elsewhere: bool) -> bytes | bytearray:
-        """The chunk, within the limit. Its size is known only afterwards."""
-        guess = self._size_bytes
-        await self._bandwidth.take(guess)
+        """Fetch a chunk within the repair bandwidth limit, using an estimate of its size until the real size is
+        known.
+        """
+        estimate = self._size_bytes
+        await self._bandwidth.take(estimate)
         size = 0
         try:
             data = await self._chunks.fetch(address, elsewhere=elsewhere)
             size = self._size_bytes = len(data)
         finally:
-            self._bandwidth.give_back(guess - size)
+            self._bandwidth.give_back(estimate - size)
         return data
 
 
-AT_ONCE = 8  # chunks that each worker moves at the same time …
+CONCURRENCY = 8  # chunks that each worker transfers individually at the same time
 
-TOGETHER = 512  # … unless they are small: so many are asked for or offered with one message
+BATCH_CHUNKS = 512  # small chunks that are requested or offered in one message
 
-TOGETHER_BYTES = 4 * MIB
+BATCH_BYTES = 4 * MIB
 
-FAR_TOGETHER, FAR_TOGETHER_BYTES = 64, 128 * KIB  # for far nodes: what somebody waits for needs the line, too
+# For distant nodes, batches are smaller, because foreground requests share the network link.
+DISTANT_BATCH_CHUNKS, DISTANT_BATCH_BYTES = 64, 128 * KIB
 
-ALONE_S = 60.0
+UNBATCHED_S = 60.0
 
 
 class Resync:
-    """The worker that makes missing copies."""
+    """The worker that creates the missing copies of under-replicated chunks."""
 
     name = "resync"
 
     def __init__(self, *, owed: PendingCopies, mover: Mover, members: MemberList) -> None:
-        self._owed, self._mover, self._members = owed, mover, members
+        self._pending, self._mover, self._members = owed, mover, members
         self.figures = WorkerStats()
         self._wake = owed.listen()
 
     def _copies(self) -> tuple[int, int]:
-        """The smallest and the largest number of copies of the chunks that this worker handles."""
+        """Return the range of existing copies (minimum and maximum) of the chunks that this worker handles."""
         return 0, self._members.layout.wanted_copies() - 1
 
     async def step(self) -> bool:
-        """Write new items to the queue, then process the next few. As `Worker.step`."""
+        """Write new items to the queue, then process the next few that are due. Return whether there were any."""
         self._wake.clear()
-        await self._owed.flush()
+        await self._pending.flush()
         await self._count()
-        items = await self._owed.take(TOGETHER, *self._copies())
+        items = await self._pending.take(BATCH_CHUNKS, *self._copies())
         if items:
-            await work_off(items, self._owed, self._mover, self.figures)
+            await work_off(items, self._pending, self._mover, self.figures)
             await self._count()
         return bool(items)
 
     async def wait(self) -> None:
-        """Wait for new items or for a peer that returns, for a short time at most."""
-        await self._owed.wait(self._wake)
+        """Wait briefly for new items or for a peer to return."""
+        await self._pending.wait(self._wake)
 
     async def _count(self) -> None:
-        self.figures.waiting = self._owed.length(*self._copies())
-        self.figures.oldest_s = await self._owed.oldest_s(*self._copies())
+        self.figures.waiting = self._pending.length(*self._copies())
+        self.figures.oldest_s = await self._pending.oldest_s(*self._copies())
         self.figures.detail = self._mover.pace_in_words()
 
 
-async def work_off(items: list[Item], owed: PendingCopies, mover: Mover, figures: WorkerStats) -> None:
-    """Settle those of these items together that can be, and the next few others. Failed ones stay in the queue.
+async def work_off(items: list[Item], pending: PendingCopies, mover: Mover, stats: WorkerStats) -> None:
+    """Process `items`: small chunks in batches, then up to `CONCURRENCY` others individually.
 
-    StoreError, StoreFull: some results could not be written, so these items are repeated.
+    Failed and unprocessed items stay in the queue. Raises StoreError if results cannot be written to the queue; those
+    items are then repeated.
     """
-    returns = owed.returns
+    returns = pending.returns
     try:
-        settled: dict[Item, int] = {}
-        if len(items) > AT_ONCE:
+        completed: dict[Item, int] = {}
+        if len(items) > CONCURRENCY:
             restored = await mover.restore_small([address for address, holder in items if holder == mover.node])
-            settled = {(address, mover.node): size for address, size in restored.items()}
-            settled |= await mover.hand_over_small(items)
-        if settled:
-            await owed.done(list(settled))
-            figures.done += len(settled)
-            figures.done_bytes += sum(settled.values())
-        others = [item for item in items if item not in settled]
-        owed.give_back(others[AT_ONCE:])
-        others = others[:AT_ONCE]
-        outcomes = await asyncio.gather(*(_settle(item, mover) for item in others))
+            completed = {(address, mover.node): size for address, size in restored.items()}
+            completed |= await mover.hand_over_small(items)
+        if completed:
+            await pending.done(list(completed))
+            stats.done += len(completed)
+            stats.done_bytes += sum(completed.values())
+        others = [item for item in items if item not in completed]
+        pending.give_back(others[CONCURRENCY:])
+        others = others[:CONCURRENCY]
+        outcomes = await asyncio.gather(*(_try_copy(item, mover) for item in others))
         done = [item for item, outcome in zip(others, outcomes, strict=True) if isinstance(outcome, int)]
         if done:
-            await owed.done(done)
-        away: dict[NodeId, str] = {}
+            await pending.done(done)
+        unreachable: dict[NodeId, str] = {}
         for item, outcome in zip(others, outcomes, strict=True):
             if isinstance(outcome, int):
-                figures.done += 1
-                figures.done_bytes += outcome
+                stats.done += 1
+                stats.done_bytes += outcome
             elif mover.is_away(item[1]):
-                away[item[1]] = str(outcome)
+                unreachable[item[1]] = str(outcome)
             else:
-                await owed.failed(item, str(outcome), returns, sourceless=_is_sourceless(outcome, item))
-        for holder, error in away.items():
-            await owed.postpone(holder, error, returns)
-        owed.give_back([item for item in others if item[1] in away])
+                await pending.failed(item, str(outcome), returns, sourceless=_is_sourceless(outcome, item))
+        for holder, error in unreachable.items():
+            await pending.postpone(holder, error, returns)
+        pending.give_back([item for item in others if item[1] in unreachable])
     except BaseException:
-        owed.give_back(items)
+        pending.give_back(items)
         raise
 
 
 def _is_sourceless(error: DfsError, item: Item) -> bool:
-    """Whether no reachable node had the chunk, so that waiting for its holder is useless."""
+    """Return whether `item` failed because no reachable node had the chunk, rather than because of its holder."""
     return isinstance(error, ChunkNotFound) or (isinstance(error, PeerError) and error.node != str(item[1]))
 
 
-async def _settle(item: Item, mover: Mover) -> int | DfsError:
+async def _try_copy(item: Item, mover: Mover) -> int | DfsError:
     try:
         return await mover.settle(*item)
     except DfsError as error:
         return error
 
 
-KNOWN_MAX = 131_072  # the audit reports others again
+KNOWN_MAX = 131_072  # surplus copies that are tracked; the audit reports any others again
 
-CONFIRM_TIMEOUT_S = 30.0  # time to read that many chunks from a slow disk
+CONFIRM_TIMEOUT_S = 30.0  # enough to read CONFIRM_CHUNKS_MAX chunks from a slow disk
 
-PATIENCE_S = 3600.0  # with full nodes that do not answer
+UNRESPONSIVE_S = 3600.0  # how long a full node that does not respond can block a deletion
 
 _DOUBLINGS_MAX = 16
 
 
 def check_revision(asked: int, own: int) -> None:
-    """StaleLayout: the two nodes have different layouts."""
+    """Raise StaleLayout if the layout revision in a request (`asked`) differs from this node's (`own`)."""
     if asked != own:
-        raise StaleLayout(f"the layout here is of revision {own}, not {asked}; try again soon")
+        raise StaleLayout(f"this node has layout revision {own}, not {asked}; try again soon")
 
 
 @dataclass(slots=True)
-class _Known:
-    """A chunk that was reported as misplaced here. `copies`: how many it needs, 0 for the setting.
+class _SurplusCopy:
+    """A local copy that the audit reported as misplaced.
 
-    `chosen`: folders have numbers of their own, so a store that wants more copies may count on this one.
+    `copies` is the chunk's target number of copies, or 0 for the cluster's setting. `chosen` is true if any folder
+    overrides that setting, in which case an upload that needs more copies may have pinned this copy.
     """
 
     as_of: int
@@ -531,23 +561,25 @@ class _Known:
 
 
 class Surplus:
-    """Deletes misplaced copies of this node, after all placed holders have confirmed theirs, except for nodes that come
-    and go and are away.
+    """Deletes this node's misplaced copies, once every node that should hold the chunk has confirmed its own copy.
 
-    The audit reports misplaced copies (ReleaseChunks). Before one is deleted, each placed holder reads its own copy
-    from disk and confirms it for the layout revision of this node. Then, holding the lock of the address, this node
-    checks that its revision is still the same. Without this, two nodes with different revisions could each rely on the
-    other one and both delete their copy.
+    Intermittent nodes that are offline need not confirm.
 
-    `as_of` is the log index of the node that reported the copy. Holders confirm only after they have deleted everything
-    condemned up to it, so an older verdict cannot delete a confirmed copy afterwards. Holders without a copy get one
-    first. Copies that cannot be confirmed are tried again after 1 s to 15 min. The list is in memory only, since the
-    audit reports them again after a restart.
+    The audit reports misplaced copies (ReleaseChunks). Before one is deleted, each proper holder reads its own copy
+    from disk and confirms it for this node's layout revision. Then, while holding the lock of the address, this node
+    checks that its revision has not changed. Without this check, two nodes with different revisions could each rely on
+    the other and both delete their copies.
 
-    **Folders with numbers of their own.** A report may be older than a larger number, and a store with a larger number
-    may have counted this copy. So right before the deletion, all full nodes are asked whether the chunk still needs no
-    more copies, and whether one of their stores counts on them (`chunks/pins.py`). If one objects, the report is
-    forgotten: the audit knows better soon. A node that has not answered for an hour is not waited for.
+    `as_of` is the log index of the node that reported the copy. A holder confirms only after it has deleted everything
+    condemned up to that index, so an older deletion record cannot delete a confirmed copy afterwards. A holder that
+    lacks its copy gets one first. A copy that cannot be confirmed is retried after 1 s to 15 min. The list is kept only
+    in memory, because the audit reports the copies again after a restart.
+
+    **Folders with their own number of copies.** The number may have been raised since the report, and an upload with a
+    higher number may have counted this copy. Just before the deletion, this node therefore checks with all full nodes
+    that the chunk needs no more copies and that none of their uploads has pinned it (`chunks/pins.py`). If any node
+    objects, the report is dropped, and the audit will soon reassess it. A node that does not respond blocks the
+    deletion for at most an hour.
     """
 
     def __init__(
@@ -561,29 +593,33 @@ class Surplus:
         referenced: Callable[[Sequence[Address]], Awaitable[list[bool]]],
         chunks: ChunkManager,
     ) -> None:
-        """`newest()`: the newest known verdict (`Fence.newest`). `owe` is called for each holder without its copy, with
-        the number of copies.
+        """`newest()` returns the log index of the newest known deletion record (`Fence.newest`).
 
-        `referenced` returns which chunks the catalog refers to. Vaults have no catalog and treat all as referenced, as
-        the leader reported.
+        `report_missing` is called for each holder that lacks its copy, with the number of existing copies. `referenced`
+        returns, for each address, whether the catalog references it. A vault has no catalog and treats every chunk that
+        the leader reported as referenced.
         """
         self._node, self._peers, self._members = context.node, context.peers, context.members
         self._clock, self._store, self._locks = context.clock, store, locks
-        self._newest, self._owe, self._referenced, self._chunks = newest, owe, referenced, chunks
-        self._known: dict[Address, _Known] = {}
+        self._newest, self._report_missing, self._referenced, self._chunks = newest, owe, referenced, chunks
+        self._known: dict[Address, _SurplusCopy] = {}
 
     def release(self, addresses: Sequence[Address], as_of: int, copies: bytes = b"") -> None:
-        """These chunks were reported as misplaced here, as of the log index `as_of`. `copies`: as in ReleaseChunks."""
+        """Queue local copies for deletion that the audit reported as misplaced at log index `as_of`.
+
+        `copies` has one byte per chunk with its target number of copies (0 for the cluster's setting). It is empty if
+        no folder overrides the setting.
+        """
         now = self._clock.now()
         for address, wanted in zip(addresses, copies or bytes(len(addresses)), strict=True):
             known = self._known.get(address)
             if known is not None:
                 known.as_of, known.copies, known.chosen = max(known.as_of, as_of), wanted, bool(copies)
             elif len(self._known) < KNOWN_MAX:
-                self._known[address] = _Known(as_of, now, now, wanted, bool(copies))
+                self._known[address] = _SurplusCopy(as_of, now, now, wanted, bool(copies))
 
     def hurry(self) -> None:
-        """Try all waiting ones again now."""
+        """Make all queued copies due now, regardless of their backoff."""
         now = self._clock.now()
         for known in self._known.values():
             known.due = now
@@ -594,39 +630,42 @@ class Surplus:
 
     @property
     def oldest_s(self) -> float:
-        """The age of the oldest report; -1: there is none."""
+        """The age in seconds of the oldest queued copy, or -1 if there is none."""
         first = next(iter(self._known.values()), None)
         return -1.0 if first is None else self._clock.now() - first.since
 
     @property
     def is_due(self) -> bool:
-        """Whether some can be tried now."""
+        """Whether any queued copy is due for a deletion attempt."""
         now = self._clock.now()
         return any(known.due <= now for known in self._known.values())
 
     async def step(self) -> list[Address]:
-        """Try the next few. Returns the deleted ones. StoreError: the own store cannot be used."""
+        """Try to delete the next batch of misplaced copies, and return the addresses of the deleted ones.
+
+        Raises StoreError if this node's chunk store fails.
+        """
         now, layout = self._clock.now(), self._members.layout
-        chosen = [address for address, known in self._known.items() if known.due <= now][:CONFIRM_CHUNKS_MAX]
-        chosen = await self._still_surplus(chosen, layout)
-        if not chosen:
+        batch = [address for address, known in self._known.items() if known.due <= now][:CONFIRM_CHUNKS_MAX]
+        batch = await self._still_surplus(batch, layout)
+        if not batch:
             return []
-        placed = {address: holders(address.digest, layout, self._known[address].copies) for address in chosen}
+        placed = {address: holders(address.digest, layout, self._known[address].copies) for address in batch}
         found = await self._confirm(placed, layout.revision)
-        safe = [address for address in chosen if self._is_safe(address, placed[address], found, layout)]
+        safe = [address for address in batch if self._is_safe(address, placed[address], found, layout)]
         until = self._clock.now() + LEAVE_S / 2
         unneeded = await self._unneeded(safe)
         deleted = []
-        for address in chosen:
+        for address in batch:
             if address in unneeded and await self._delete(address, layout, until):
                 deleted.append(address)
                 self._known.pop(address, None)
             else:
-                self._wait(address)
+                self._back_off(address)
         return deleted
 
     async def _unneeded(self, addresses: Sequence[Address]) -> set[Address]:
-        """Those on which no store counts and that need no more copies, as all full nodes say."""
+        """Return the chunks that, according to all full nodes, are not pinned by an upload and need no more copies."""
         asked = [address for address in addresses if self._known[address].chosen]
         unneeded = set(addresses).difference(asked)
         if not asked:
@@ -634,7 +673,7 @@ class Surplus:
         request = AskRelied(
             b"".join(address.digest for address in asked), bytes(self._known[address].copies for address in asked)
         )
-        insists = self._clock.now() - min(self._known[address].since for address in asked) > PATIENCE_S
+        insists = self._clock.now() - min(self._known[address].since for address in asked) > UNRESPONSIVE_S
         try:
             agreed = await ask_all(self._chunks, request, insists=insists)
         except DfsError:
@@ -647,7 +686,7 @@ class Surplus:
         return unneeded
 
     async def _still_surplus(self, addresses: Sequence[Address], layout: Layout) -> list[Address]:
-        """The chunks that are still here and referenced, but not placed here. The others are dropped."""
+        """Return the chunks that are still on this node, referenced and misplaced, and stop tracking the others."""
         held = await self._store.which(addresses)
         referenced = await self._referenced(addresses)
         kept = []
@@ -662,7 +701,10 @@ class Surplus:
     async def _confirm(
         self, placed: dict[Address, tuple[NodeId, ...]], revision: int
     ) -> dict[tuple[NodeId, Address], int]:
-        """The answers of all placed holders for each chunk, without those that do not answer."""
+        """Request confirmation from the nodes that should hold each chunk, and return the state of each node's copy.
+
+        Nodes that do not respond are missing from the result.
+        """
         asked: dict[NodeId, list[Address]] = {}
         for address, nodes in placed.items():
             for node in nodes:
@@ -689,21 +731,24 @@ class Surplus:
         found: dict[tuple[NodeId, Address], int],
         layout: Layout,
     ) -> bool:
-        """Whether all holders have confirmed their copies. Missing ones are queued."""
+        """Return whether all proper holders have confirmed their copies, and queue repairs for missing or bad ones."""
         states = {
             node: found.get((node, address)) for node in placed if node not in layout.guests or (node, address) in found
         }
         verified = sum(state == GOOD for state in states.values())
         copies = layout.wanted_copies(self._known[address].copies)
-        if verified < max(1, copies, len(states)):  # 1: the copy here may be the last one
+        if verified < max(1, copies, len(states)):  # at least 1, since the local copy may be the last
             for node, state in states.items():
                 if state in (MISSING, BAD):
-                    self._owe(address, node, verified + 1)
+                    self._report_missing(address, node, verified + 1)
             return False
         return True
 
     async def _delete(self, address: Address, layout: Layout, until: float) -> bool:
-        """Delete the copy here. False: the layout has changed, or it is later than `until`, as long as others wait."""
+        """Delete the local copy, and return whether it was deleted.
+
+        The copy stays if the layout has changed, or if `until` has passed, after which uploads may pin it again.
+        """
         async with self._locks.hold(address):
             try:
                 check_revision(layout.revision, self._members.revision)
@@ -713,7 +758,7 @@ class Surplus:
             is_late = known is None or (known.chosen and self._clock.now() > until)
             return not is_late and await self._store.delete(address)
 
-    def _wait(self, address: Address) -> None:
+    def _back_off(self, address: Address) -> None:
         known = self._known.get(address)
         if known is not None:
             wait_s = min(RESYNC_BACKOFF_S_MIN * 2 ** min(known.attempts, _DOUBLINGS_MAX), RESYNC_BACKOFF_S_MAX)
@@ -722,7 +767,9 @@ class Surplus:
 
 
 class Rebalance(Resync):
-    """The worker that moves complete chunks to their new holders after a layout change."""
+    """The worker that moves fully replicated chunks to their new holders after a layout change, and deletes old
+    copies.
+    """
 
     name = "rebalance"
 
@@ -734,7 +781,9 @@ class Rebalance(Resync):
         return self._members.layout.wanted_copies(), COPIES_MAX
 
     async def step(self) -> bool:
-        """Move the next few chunks. If none is due, delete the next few misplaced copies. As `Worker.step`."""
+        """Move the next few chunks, or if none is due, delete the next few misplaced copies. Return whether any were
+        due.
+        """
         if await super().step():
             return True
         if not self._surplus.is_due:
@@ -742,19 +791,19 @@ class Rebalance(Resync):
         deleted = await self._surplus.step()
         self.figures.done += len(deleted)
         if deleted:
-            _log.info("released %d copies that every placed holder has confirmed", len(deleted))
+            _log.info("deleted %d surplus copies after all holders confirmed theirs", len(deleted))
         await self._count()
         return True
 
     def wake(self) -> None:
-        """There may be more copies to delete."""
+        """Wake the worker, because there may be new misplaced copies to delete."""
         self._wake.set()
 
     async def _count(self) -> None:
         await super()._count()
-        figures, surplus = self.figures, self._surplus
-        figures.waiting += surplus.length
-        figures.oldest_s = max(figures.oldest_s, surplus.oldest_s)
+        stats, surplus = self.figures, self._surplus
+        stats.waiting += surplus.length
+        stats.oldest_s = max(stats.oldest_s, surplus.oldest_s)
         if surplus.length:
-            waits = f"{surplus.length:,} copies to release once their holders confirm theirs"
-            figures.detail = "; ".join(filter(None, (figures.detail, waits)))
+            waits = f"{surplus.length:,} surplus copies to delete once the holders confirm"
+            stats.detail = "; ".join(filter(None, (stats.detail, waits)))

@@ -1,4 +1,7 @@
-"""The versions that only S3 clients, lifecycle rules and `rm --purge` delete: those of buckets with versioning."""
+"""Determine which versions are exempt from expiry because they belong to an S3 bucket with versioning.
+
+Only S3 clients, lifecycle rules and `rm --purge` delete such versions.
+"""
 
 from __future__ import annotations
 
@@ -12,47 +15,58 @@ from dfs_core.model.version import Version
 from dfs_core.model.version_retention import Aged
 from dfs_core.replication.files.reader import FileReader
 
-_ENTRIES_AT_ONCE = 16
+_HISTORY_PAGE = 16
 _ALL: Spans = ((0, 2**63),)
 
 
 class BucketVersions:
-    """Reads the entry of each bucket once, so it is made anew for each pass over the keys. Blocks."""
+    """Looks up the versioning and default retention of S3 buckets. Its methods do blocking I/O.
+
+    It caches each bucket's versioning state, so create a new instance for each pass over the keys.
+    """
 
     def __init__(self, reader: FileReader) -> None:
         self._reader = reader
         self._known: dict[str, tuple[Spans, int]] = {}
 
     def kept(self, key: str, rows: Sequence[Aged]) -> set[int]:
-        """Those of a key's versions that S3 shows, if its bucket has versioning.
+        """Return the numbers of the versions of `key` that must not expire, because S3 versioning makes them visible.
 
-        Of the bucket's own entry, also the version that says so. If the entry is damaged, all versions.
+        For the bucket's own entry, this includes the version that holds the bucket's configuration. If that entry is
+        damaged, all versions are kept.
         """
         bucket, _, rest = key.partition("/")
         if not rest:
             return set()
         if bucket not in self._known:
-            self._known[bucket] = self._look(bucket)
+            self._known[bucket] = self._read_spans(bucket)
         spans, entry = self._known[bucket]
         found = visible(spans, [(row.number, row.removed) for row in reversed(rows)]) if spans else set()
         return found | {entry} if rest == FOLDER_PART else found
 
     def default_lock(self, bucket: str) -> DefaultLock | None:
-        """How the bucket locks new versions. IntegrityError: its entry is damaged."""
+        """Return the default Object Lock retention for new versions in `bucket`, or None if it has none.
+
+        Raises IntegrityError if the bucket's entry is damaged.
+        """
         attributes, number = self._entry(bucket)
         if attributes is None:
-            raise IntegrityError(f"version {number}, which says how {bucket!r} locks new files, is damaged")
+            raise IntegrityError(f"version {number}, which holds the Object Lock settings of {bucket!r}, is damaged")
         return default_lock(attributes)
 
-    def _look(self, bucket: str) -> tuple[Spans, int]:
-        """Which versions of the bucket have ids, and the version of its entry that says so. If this is damaged, all."""
+    def _read_spans(self, bucket: str) -> tuple[Spans, int]:
+        """Return the ranges of version numbers in which `bucket` had versioning enabled, and its entry's version
+        number.
+
+        If the entry is damaged, the range covers all versions.
+        """
         attributes, number = self._entry(bucket)
         return _ALL if attributes is None else spans_of(attributes, number), number
 
     def _entry(self, bucket: str) -> tuple[Mapping[str, str] | None, int]:
-        """What the bucket's entry says, and the number of its version. Other folders have none, or say nothing.
+        """Return the attributes of the entry that holds the configuration of `bucket`, and the entry's version number.
 
-        None: it is damaged.
+        The attributes are None if the entry is damaged, and empty if the folder was not created as an S3 bucket.
         """
         for key in spellings(f"{bucket}/{FOLDER_PART}"):
             for version in self._history(key):
@@ -62,13 +76,13 @@ class BucketVersions:
                     attributes = dict(self._reader.head_of(version).attributes)
                 except IntegrityError:
                     return None, version.number
-                if CREATED in attributes:  # otherwise the shell has changed the folder's permissions since
+                if CREATED in attributes:  # newer versions without it only changed the folder's permissions
                     return attributes, version.number
         return {}, 0
 
     def _history(self, key: str) -> Iterator[Version]:
-        """Newest first."""
+        """Yield the versions of `key`, newest first."""
         before = 0
-        while versions := self._reader.catalog.history(key, _ENTRIES_AT_ONCE, before, heads=True):
+        while versions := self._reader.catalog.history(key, _HISTORY_PAGE, before, heads=True):
             yield from versions
             before = versions[-1].number

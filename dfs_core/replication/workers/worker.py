@@ -1,10 +1,10 @@
-"""Background workers: their interface, the loop that runs one, and the settings of all workers of a node.
+"""Background workers: their interface, the loop that runs each one, and the pool of all workers of a node.
 
-A worker does a small step of work and returns. After a step that did something, it rests `pace` times as long as the
-step took, so its share of the machine is limited however slow that is. After a step without work, it waits until there
-may be some.
+A worker does a small step of work and returns. After a step that did something, it is throttled: it sleeps `pace` times
+as long as the step took, so its share of the machine is limited however slow the machine is. After a step without work,
+it waits until there may be some.
 
-A DfsError is shown, and the worker tries again after a delay that doubles with each failure. Any other exception is a
+A DfsError is shown in the worker's status, and the step is retried with exponential backoff. Any other exception is a
 bug and stops the node. A pause takes effect after the current step.
 """
 
@@ -29,35 +29,37 @@ from dfs_core.util.rate import Rate
 _log = logging.getLogger(__name__)
 
 
-PACE_MAX = 1000.0  # to do even less, pause the worker
+PACE_MAX = 1000.0  # to throttle a worker further, pause it
 
-REST_S_MAX = 60.0  # also after a step that was delayed by a slow peer
+REST_S_MAX = 60.0  # the longest throttling sleep, even after a step that a slow peer delayed
 
-ERROR_REST_S_MIN, ERROR_REST_S_MAX = 1.0, 30.0
+ERROR_BACKOFF_S_MIN, ERROR_BACKOFF_S_MAX = 1.0, 30.0
 
-CLOSED_LOOK_S = 600.0  # the machine's clock may be set
+OFF_HOURS_POLL_S = 600.0  # recheck the working hours this often, in case the system clock is changed
 
 
 class Hours(NamedTuple):
-    """Hours of the day, by the machine's clock, from `first` to `last`. From 22 to 6 is a night."""
+    """The hours of the day during which a worker may run, in local time. The range may wrap around, as in 22-6."""
 
     first: int
     last: int
 
     @classmethod
     def parse(cls, text: str) -> Hours | None:
-        """`1-6`, or `any` for the whole day (None). InvalidInput."""
+        """Parse a range such as `1-6`. Returns None for `any` (the whole day). Raises InvalidInput if it is
+        malformed.
+        """
         if text == "any":
             return None
         first, _, last = text.partition("-")
         if not (
             first.isdecimal() and last.isdecimal() and int(first) < 24 and int(last) <= 24 and int(first) != int(last)
         ):
-            raise InvalidInput(f"hours are written like 1-6 or 22-6, or 'any'; not {text[:20]!r}")
+            raise InvalidInput(f"hours must be a range like 1-6 or 22-6, or 'any', not {text[:20]!r}")
         return cls(int(first), int(last))
 
     def closed_s(self, wall_s: float) -> float:
-        """The time until they begin; 0: they have."""
+        """Return the seconds from the time `wall_s` until these hours begin, or 0 if it is within them."""
         now = datetime.datetime.fromtimestamp(wall_s)
         hour = now.hour + now.minute / 60 + now.second / 3600
         open_for = (self.last - self.first) % 24 or 24
@@ -69,32 +71,32 @@ class Hours(NamedTuple):
 
 @dataclass(slots=True)
 class WorkerStats:
-    """The figures of a worker. Only the worker changes them."""
+    """The statistics of a worker. Only the worker itself updates them."""
 
-    waiting: int = 0  # known work items
-    oldest_s: float = -1.0  # age of the oldest one; -1: none or unknown
-    done: int = 0  # since the start
+    waiting: int = 0  # work items known to be pending
+    oldest_s: float = -1.0  # the age of the oldest pending item; -1 if there is none or it is unknown
+    done: int = 0  # items completed since the node started
     done_bytes: int = 0
-    detail: str = ""  # for users: its progress, or what it waits for
+    detail: str = ""  # text for users: the worker's progress, or what it is waiting for
 
 
 class Worker(Protocol):
-    """A background task. One `Runner` calls it, one call at a time."""
+    """A background task that works in small steps. One `WorkerRunner` calls its methods, never concurrently."""
 
     @property
     def name(self) -> str:
-        """One word, which `dfs-core workers` uses."""
+        """The worker's one-word name, as used by `dfs-core workers`."""
         ...
 
     @property
     def figures(self) -> WorkerStats:
-        """Always the same object, up to date after each step."""
+        """The worker's statistics. It is always the same object, and is up to date after each step."""
         ...
 
     async def step(self) -> bool:
-        """Do a limited amount of work. False: there was none.
+        """Do a limited amount of work, and return whether there was any.
 
-        DfsError: it is not possible now, and will be tried again.
+        Raises DfsError if the work is not possible now; the step is then retried later.
         """
         ...
 
@@ -104,111 +106,117 @@ class Worker(Protocol):
 
 
 class Runner:
-    """Runs one worker. Call `run` once, and the other methods at any time in the same loop."""
+    """Runs one worker in a loop, with throttling, pausing and backoff after errors.
+
+    Call `run` once. The other methods may be called at any time from the same event loop.
+    """
 
     def __init__(self, worker: Worker, clock: Clock, *, pace: float, named: Callable[[str], str] = str) -> None:
         self.worker = worker
         self._named = named
         self.pace, self.paused = pace, False
-        self.hours: Hours | None = None  # None: the whole day
+        self.hours: Hours | None = None  # None means the whole day
         self._clock = clock
         self._state = "stopped"
         self._waiting: asyncio.Timeout | None = None
-        self._hurried = self._asked_for = False
+        self._wake_requested = self._ignore_hours = False
         self._error, self._failed_at, self._failures = "", 0.0, 0
         self._rate, self._rate_bytes = Rate(), Rate()
 
     # -- control
 
     def pause(self) -> None:
-        """Start no further step. Idempotent."""
+        """Pause the worker after its current step. Idempotent."""
         self.paused = True
         self._interrupt()
 
     def resume(self) -> None:
-        """Continue at once."""
+        """Resume the worker immediately."""
         self.paused = False
         self._interrupt()
 
     def set_pace(self, pace: float) -> None:
-        """Rest `pace` times as long as each step takes. ValueError: not 0 … PACE_MAX."""
+        """Throttle the worker: after each step, sleep `pace` times as long as the step took.
+
+        Raises ValueError if `pace` is not between 0 and `PACE_MAX`.
+        """
         if not 0.0 <= pace <= PACE_MAX:
-            raise ValueError(f"a pace is 0 to {PACE_MAX:g} (rest divided by work), not {pace:g}")
+            raise ValueError(f"the pace must be 0 to {PACE_MAX:g} (idle time divided by work time), not {pace:g}")
         self.pace = pace
         self._interrupt()
 
     def set_hours(self, hours: Hours | None) -> None:
-        """Work only at these hours of the day, unless it is asked for."""
+        """Restrict the worker to `hours` of the day, or lift the restriction if None. `run_now` overrides it."""
         self.hours = hours
         self._interrupt()
 
     def hurry(self) -> None:
-        """Start the next step now, unless the worker is paused."""
-        self._hurried = self._asked_for = True
+        """Start the next step now, even outside the worker's hours, unless the worker is paused."""
+        self._wake_requested = self._ignore_hours = True
         self._interrupt()
 
     def status(self) -> WorkerStatus:
-        """The current state of the worker."""
-        figures, now = self.worker.figures, self._clock.now()
-        self._rate = self._rate.observe(now, figures.done)
-        self._rate_bytes = self._rate_bytes.observe(now, figures.done_bytes)
+        """Return the worker's current state, statistics and last error."""
+        stats, now = self.worker.figures, self._clock.now()
+        self._rate = self._rate.observe(now, stats.done)
+        self._rate_bytes = self._rate_bytes.observe(now, stats.done_bytes)
         return WorkerStatus(
             name=self.worker.name,
             state=self._state,
             paused=self.paused,
             pace=self.pace,
-            waiting=figures.waiting,
-            oldest_s=figures.oldest_s,
-            done=figures.done,
-            done_bytes=figures.done_bytes,
+            waiting=stats.waiting,
+            oldest_s=stats.oldest_s,
+            done=stats.done,
+            done_bytes=stats.done_bytes,
             rate=self._rate.per_s,
             rate_bytes=self._rate_bytes.per_s,
             last_error=self._named(self._error),
             last_error_s=now - self._failed_at if self._error else -1.0,
-            detail=self._named("; ".join(filter(None, (f"only at {self.hours} h" * bool(self.hours), figures.detail)))),
+            detail=self._named("; ".join(filter(None, (f"only at {self.hours} h" * bool(self.hours), stats.detail)))),
         )
 
     # -- the loop
 
     async def run(self) -> None:
-        """Run the worker for ever. Raises only bugs."""
+        """Run the worker until cancelled. A DfsError is retried; any other exception is a bug and propagates."""
         try:
             while True:
                 if self.paused:
-                    self._state, self._hurried = "paused", False
+                    self._state, self._wake_requested = "paused", False
                     await self._unless_interrupted(asyncio.Event().wait())
-                elif closed_s := self._closed_s():
+                elif wait_s := self._until_hours_s():
                     self._state = "idle"
-                    await self._unless_interrupted(self._clock.sleep(min(closed_s, CLOSED_LOOK_S)))
+                    await self._unless_interrupted(self._clock.sleep(min(wait_s, OFF_HOURS_POLL_S)))
                 else:
-                    await self._turn()
+                    await self._run_step()
         finally:
             self._state = "stopped"
 
-    def _closed_s(self) -> float:
-        return self.hours.closed_s(self._clock.wall()) if self.hours is not None and not self._asked_for else 0.0
+    def _until_hours_s(self) -> float:
+        return self.hours.closed_s(self._clock.wall()) if self.hours is not None and not self._ignore_hours else 0.0
 
-    async def _turn(self) -> None:
-        """One step, and the rest or wait after it."""
-        self._state, self._hurried = "busy", False
+    async def _run_step(self) -> None:
+        """Run one step, then sleep for throttling or backoff, or wait for more work."""
+        self._state, self._wake_requested = "busy", False
         started = self._clock.now()
         try:
             worked = await self.worker.step()
         except DfsError as error:
             self._failed(str(error))
             self._state = "resting"
-            rest_s = min(ERROR_REST_S_MIN * 2.0 ** min(self._failures - 1, 16), ERROR_REST_S_MAX)
-            await self._unless_interrupted(self._clock.sleep(rest_s))
+            sleep_s = min(ERROR_BACKOFF_S_MIN * 2.0 ** min(self._failures - 1, 16), ERROR_BACKOFF_S_MAX)
+            await self._unless_interrupted(self._clock.sleep(sleep_s))
             return
         self._failures = 0
         if self.paused:
             return
         if worked:
             self._state = "resting"
-            rest_s = min(self.pace * (self._clock.now() - started), REST_S_MAX)
-            await self._unless_interrupted(self._clock.sleep(rest_s))
+            sleep_s = min(self.pace * (self._clock.now() - started), REST_S_MAX)
+            await self._unless_interrupted(self._clock.sleep(sleep_s))
         else:
-            self._state, self._asked_for = "idle", self._hurried
+            self._state, self._ignore_hours = "idle", self._wake_requested
             await self._unless_interrupted(self.worker.wait())
 
     def _failed(self, text: str) -> None:
@@ -218,12 +226,12 @@ class Runner:
         _log.log(logging.DEBUG if again else logging.WARNING, "%s: %s", self.worker.name, text)
 
     async def _unless_interrupted(self, waiting: Awaitable[object]) -> None:
-        """Await `waiting`, which is cancelled by `pause`, `resume`, `set_pace` and `hurry`."""
+        """Await `waiting`, but return early if the worker is paused, resumed, reconfigured or woken by `run_now`."""
         scope = asyncio.timeout(None)
         try:
             async with scope:
                 self._waiting = scope
-                if self._hurried:
+                if self._wake_requested:
                     self._interrupt()
                 await waiting
         except TimeoutError:
@@ -240,11 +248,11 @@ class Runner:
 
 REPORT_INTERVAL_S = 1.0
 
-PACE_DEFAULT = 1.0  # at most half of the time
+PACE_DEFAULT = 1.0  # a worker is busy at most half of the time
 
 
 class WorkerSettings(msgspec.Struct, frozen=True):
-    """The stored settings of one worker."""
+    """The settings of one worker, as saved on disk."""
 
     paused: bool
     pace: float
@@ -252,36 +260,41 @@ class WorkerSettings(msgspec.Struct, frozen=True):
 
 
 class WorkerPool:
-    """All workers of a node. `add` them, then call `run`. Pauses and paces are stored, so they survive restarts."""
+    """Runs and controls all background workers of a node.
+
+    Call `add` for each worker, then `run`. Pauses, paces and hours are saved, so they survive restarts.
+    """
 
     def __init__(self, context: NodeContext, state: NodeState) -> None:
-        """Watchers get each change (WorkerReported), at most one a second for each worker."""
+        """Status changes are published on `context.events` as WorkerReported, at most once a second for each worker."""
         self._state, self._clock, self._events = state, context.clock, context.events
         self._runners: dict[str, Runner] = {}
-        self._told: dict[str, WorkerStatus] = {}
+        self._published: dict[str, WorkerStatus] = {}
 
     def add(self, worker: Worker, *, pace: float = PACE_DEFAULT) -> None:
-        """Add `worker` with this `pace`, unless another one is stored. ValueError: the name exists."""
+        """Add `worker`, with `pace` as its default if none is saved. Raises ValueError if its name is already taken."""
         if worker.name in self._runners:
             raise ValueError(f"two workers are called {worker.name}")
         self._runners[worker.name] = Runner(worker, self._clock, pace=pace, named=self._events.named)
 
     def listing(self) -> list[WorkerStatus]:
-        """The state of each worker, in the order of `add`."""
+        """Return the status of each worker, in the order in which they were added."""
         return [runner.status() for runner in self._runners.values()]
 
     def status(self, name: str) -> WorkerStatus:
-        """NotFound: there is no such worker on this node."""
+        """Return the status of the worker `name`. Raises NotFound if this node has no such worker."""
         return self._runner(name).status()
 
     def hurry(self, name: str) -> None:
-        """Let a worker start its next step now. NotFound."""
+        """Make the worker `name` start its next step now. Raises NotFound if this node has no such worker."""
         self._runner(name).hurry()
 
     async def set(self, name: str, action: str, pace: float = 0.0, hours: str = "any") -> WorkerStatus:
-        """`pause`, `resume`, or set the `pace` or the `hours`, at once and durably.
+        """Apply `action` ("pause", "resume", "pace" or "hours") to the worker `name`, save it, and return the new
+        status.
 
-        NotFound, InvalidInput: nothing was changed. StoreError, StoreFull: it applies only until the next restart.
+        Raises NotFound or InvalidInput, without changing anything, if the worker or the request is invalid. Raises
+        StoreError if the change cannot be saved; it then lasts only until the next restart.
         """
         runner = self._runner(name)
         match action:
@@ -297,16 +310,16 @@ class WorkerPool:
             case "hours":
                 runner.set_hours(Hours.parse(hours))
             case _:
-                raise InvalidInput(
-                    f"a worker can be told to pause, to resume, its pace or hours, not to {action[:20]!r}"
-                )
+                raise InvalidInput(f"unknown worker action {action[:20]!r}; use pause, resume, pace or hours")
         self._report()
         kept = msgspec.msgpack.encode(WorkerSettings(runner.paused, runner.pace, str(runner.hours or "any")))
         await asyncio.to_thread(self._state.put, _document(name), kept)
         return runner.status()
 
     async def run(self) -> None:
-        """Run all workers and report changes, for ever. Raises bugs of the workers."""
+        """Run all workers and publish their status changes until cancelled. An unexpected worker exception
+        propagates.
+        """
         for name, runner in self._runners.items():
             kept = await asyncio.to_thread(self._state.get, _document(name))
             if kept is not None:
@@ -316,7 +329,7 @@ class WorkerPool:
         async with asyncio.TaskGroup() as group:
             for name, runner in self._runners.items():
                 group.create_task(runner.run(), name=name)
-            group.create_task(self._report_for_ever(), name="worker reports")
+            group.create_task(self._report_periodically(), name="worker reports")
 
     def _runner(self, name: str) -> Runner:
         runner = self._runners.get(name)
@@ -324,7 +337,7 @@ class WorkerPool:
             raise NotFound(f"there is no worker {name[:40]!r} on this node; there are {', '.join(self._runners)}")
         return runner
 
-    async def _report_for_ever(self) -> None:
+    async def _report_periodically(self) -> None:
         while True:
             self._report()
             await self._clock.sleep(REPORT_INTERVAL_S)
@@ -332,16 +345,16 @@ class WorkerPool:
     def _report(self) -> None:
         for name, runner in self._runners.items():
             status = runner.status()
-            last = self._told.get(name)
-            if last is None or _gist(last) != _gist(status):
-                self._told[name] = status
+            last = self._published.get(name)
+            if last is None or _significant_fields(last) != _significant_fields(status):
+                self._published[name] = status
                 self._events.publish(WorkerReported(status))
 
 
-def _gist(status: WorkerStatus) -> tuple[object, ...]:
-    """The part of a status whose changes are reported.
+def _significant_fields(status: WorkerStatus) -> tuple[object, ...]:
+    """Return the fields of `status` whose changes are published.
 
-    Ages, rates, and the change between working and resting are not.
+    Ages, rates and the alternation between working and throttling are left out, because they change constantly.
     """
     active = "active" if status.state in ("busy", "resting") else status.state
     return (active, status.paused, status.pace, status.waiting, status.done, status.last_error, status.detail)

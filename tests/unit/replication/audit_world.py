@@ -1,4 +1,4 @@
-"""Four nodes with inventories, a catalog that is a dictionary, and an audit that a test drives by hand."""
+"""A test fixture for the audit: four nodes with inventories, a fake catalog, and an audit that tests step manually."""
 
 from collections.abc import Sequence
 from random import Random

@@ -1,4 +1,4 @@
-"""A few seats at one log, in this process: real logs and catalogs on disk, messages handed over directly."""
+"""Fixtures for a few in-process Raft nodes, with real logs and catalogs on disk and messages delivered directly."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Consensus over links: proposals, elections, and members that are removed."""
+"""The Raft driver and proposals: commits, reads, elections, full disks, and removal of members."""
 
 import asyncio
 import contextlib
@@ -93,7 +93,7 @@ async def test_a_read_sees_what_another_node_has_acknowledged(seats):
         assert reader.catalog.current(f"key{number}") is not None
 
 
-async def test_reads_that_wait_share_one_question_to_the_leader_and_to_the_voters(seats, monkeypatch):
+async def test_concurrent_reads_share_one_request_to_the_leader_and_to_the_voters(seats, monkeypatch):
     await seats[0].consensus.propose(commit(1, "key"))
     for seat in await leader_of(seats), await follower_of(seats):
         monkeypatch.setattr(seat.peers, "call", asked := AsyncMock(side_effect=seat.peers.call))
@@ -101,7 +101,7 @@ async def test_reads_that_wait_share_one_question_to_the_leader_and_to_the_voter
         assert 1 <= asked.await_count <= 3
 
 
-async def test_a_silent_voter_is_not_asked_first_again(seats, monkeypatch):
+async def test_the_read_fast_path_skips_a_voter_that_did_not_respond(seats, monkeypatch):
     leader = await leader_of(seats)
     await leader.consensus.propose(commit(1, "key"))
     monkeypatch.setattr(leader.peers, "call", asked := AsyncMock(side_effect=PeerTimeout("node", "silent")))
@@ -110,7 +110,7 @@ async def test_a_silent_voter_is_not_asked_first_again(seats, monkeypatch):
     assert len({call.args[0] for call in asked.await_args_list}) == asked.await_count == 2
 
 
-async def test_settling_an_unknown_command_makes_it_void_for_ever(seats):
+async def test_settling_an_unknown_command_makes_it_void_permanently(seats):
     """One that is applied stays so, and is not applied again."""
     stored = await seats[0].consensus.propose(commit(4, "kept"))
     settled = await seats[2].consensus.settle((4).to_bytes(16, "big"), b"s" * 16)
@@ -370,7 +370,7 @@ async def test_a_cancelled_command_is_not_sent(world):
     await stays
 
 
-async def test_proposals_beyond_the_limit_wait_for_room_and_then_fail(world, monkeypatch):
+async def test_proposals_beyond_the_limit_wait_and_then_fail(world, monkeypatch):
     monkeypatch.setattr(proposals_module, "PROPOSALS_PENDING_MAX", 1)
     first = world.propose(1)
     await world.handed_over(1)
@@ -471,7 +471,7 @@ def in_virtual_time(work):
         return runner.run(run())
 
 
-def test_a_slow_line_carries_each_command_once_and_stays_free_for_heartbeats():
+def test_a_slow_link_carries_each_command_once_and_stays_free_for_heartbeats():
     many = [command(number, size=1000) for number in range(2000)]
     line = in_virtual_time(lambda line: line.proposals.propose(many, timeout_s=8.0))
     assert sorted(line.arrived) == [each.id for each in many]

@@ -1,4 +1,4 @@
-"""What a leader sends at once and what a moment later, and which members pass log entries on."""
+"""Delayed commit messages from the leader, and forwarding of log entries among distant followers."""
 
 import asyncio
 import zlib
@@ -12,7 +12,7 @@ from dfs_core.errors import RemoteProtocolError
 from dfs_core.limits import MESSAGE_BYTES_MAX
 from dfs_core.model.raft_types import AppendEntries, Envelope, LogEntry
 from dfs_core.replication.log import outbox
-from dfs_core.replication.log.forwarding import PASSES_ENTRIES, EntryForwarder
+from dfs_core.replication.log.forwarding import PROTOCOL_PASS_ENTRIES, EntryForwarder
 from dfs_core.replication.log.outbox import RaftOutbox
 
 from .chunk_world import node_id
@@ -22,7 +22,7 @@ DISTANCES = {NEAR: 0.001, FAR: 0.02, FARTHER: 0.04, OLD: 0.02, VAULT: 0.01}
 
 
 def passing() -> EntryForwarder:
-    peers = SimpleNamespace(protocol=lambda node: PASSES_ENTRIES - (node == OLD), distance_s=DISTANCES.get)
+    peers = SimpleNamespace(protocol=lambda node: PROTOCOL_PASS_ENTRIES - (node == OLD), distance_s=DISTANCES.get)
     seals = SimpleNamespace(is_vault=lambda node: node == VAULT.digest)
     return EntryForwarder(node_id(9), peers, seals, lambda: 0)
 
@@ -31,7 +31,7 @@ def passing() -> EntryForwarder:
     ("proposer", "chain"),
     [(None, [FAR, FARTHER, VAULT]), (FAR, [FARTHER, FAR, VAULT])],  # who sent the commands gets them after others
 )
-def test_far_members_pass_entries_on_unless_they_are_too_old_and_a_witness_is_the_last(proposer, chain):
+def test_distant_followers_forward_entries_unless_their_release_is_too_old_and_a_witness_comes_last(proposer, chain):
     sender = passing()
     sender.proposer = proposer
     found = sender.chain([VAULT.digest, NEAR.digest, FARTHER.digest, OLD.digest, FAR.digest])
@@ -49,7 +49,7 @@ def test_far_members_pass_entries_on_unless_they_are_too_old_and_a_witness_is_th
     ],
 )
 def test_damaged_entries_are_refused(packed):
-    with pytest.raises(RemoteProtocolError, match="not packed entries"):
+    with pytest.raises(RemoteProtocolError, match="cannot decode forwarded log entries"):
         passing().received(PassEntries(FAR.digest, [NEAR.digest], packed))
 
 
@@ -75,7 +75,7 @@ class Sent:
         return [self.messages.get_nowait() for _ in range(self.messages.qsize())]
 
 
-async def test_a_follower_that_proposed_is_told_at_once_until_it_can_commit_its_entry():
+async def test_a_follower_that_proposed_gets_the_commit_index_immediately_until_its_entry_is_committed():
     sent = Sent()
     sent.outgoing.proposed(FAR, 5)
     assert sent.at_once(committed(NEAR, 4), committed(FAR, 4)) == [committed(FAR, 4)]
@@ -85,7 +85,7 @@ async def test_a_follower_that_proposed_is_told_at_once_until_it_can_commit_its_
     sent.outgoing.forget()
 
 
-async def test_a_follower_that_reads_is_told_at_once():
+async def test_a_follower_that_reads_gets_the_commit_index_immediately():
     sent = Sent()
     assert sent.at_once(committed(NEAR, 5), committed(FAR, 5)) == []
     sent.outgoing.release(FAR)
@@ -94,8 +94,8 @@ async def test_a_follower_that_reads_is_told_at_once():
     sent.outgoing.forget()
 
 
-async def test_the_others_are_told_a_moment_later_unless_they_were_told_meanwhile(monkeypatch):
-    monkeypatch.setattr(outbox, "GATHER_S", 0.001)
+async def test_commit_messages_to_other_followers_are_delayed_and_dropped_if_superseded(monkeypatch):
+    monkeypatch.setattr(outbox, "COMMIT_DELAY_S", 0.001)
     sent = Sent()
     assert sent.at_once(committed(FAR, 4), committed(FAR, 5)) == []
     async with asyncio.timeout(10):

@@ -1,4 +1,4 @@
-"""Log truncation, and catalog transfers to nodes that need truncated entries."""
+"""Log compaction, and snapshot transfer to nodes that need compacted entries."""
 
 import asyncio
 import errno
@@ -57,7 +57,7 @@ def source(applier: Applier, tmp_path: Path, kept: Path, clock: ManualClock) -> 
 
 
 async def test_a_snapshot_is_reused_until_a_later_one_is_needed(source, applier, kept):
-    with pytest.raises(InvalidInput, match="has applied 1 only"):
+    with pytest.raises(InvalidInput, match="only up to index 1"):
         await source.page(FetchSnapshot(2))
     first, _ = await source.page(FetchSnapshot(1))
     applier.apply([LogEntry(2, 1, NOOP), LogEntry(3, 2, NOOP)])
@@ -101,7 +101,7 @@ async def cut_off_behind(seats: list[Seat], away: Seat) -> None:
         seat.log.cut(index)
 
 
-async def test_an_interrupted_download_continues_and_a_damaged_one_begins_anew(seats, tmp_path):
+async def test_an_interrupted_download_resumes_and_a_damaged_one_restarts(seats, tmp_path):
     away = await follower_of(seats)
     await cut_off_behind(seats, away)
     fetch_bytes, count = away.peers.fetch_bytes, 0
@@ -125,7 +125,7 @@ async def test_an_interrupted_download_continues_and_a_damaged_one_begins_anew(s
     await until(lambda: not (home / INCOMING_NAME).exists() and not (home / PART_NAME).exists())
 
 
-async def test_a_snapshot_that_does_not_fit_on_the_disk_comes_once(seats, tmp_path, monkeypatch):
+async def test_a_snapshot_that_does_not_fit_on_the_disk_is_downloaded_only_once(seats, tmp_path, monkeypatch):
     away = await follower_of(seats)
     await cut_off_behind(seats, away)
     home = tmp_path / str(away.peers.me.digest[0])
@@ -140,7 +140,7 @@ async def test_a_snapshot_that_does_not_fit_on_the_disk_comes_once(seats, tmp_pa
     monkeypatch.setattr(Path, "replace", no_room)
     monkeypatch.setattr(snapshots.shutil, "disk_usage", lambda _: SimpleNamespace(free=free[0]))
     away.peers.cut = set()
-    await until(lambda: "are free: free space" in str(away.fetcher.alarm()))
+    await until(lambda: "are free: free up space" in str(away.fetcher.alarm()))
     asked = len(away.peers.pages)
     await asyncio.sleep(3 * snapshots.RETRY_S)
     assert len(away.peers.pages) == asked == 1, "nobody is asked before there is space"

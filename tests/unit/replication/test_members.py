@@ -17,7 +17,7 @@ from dfs_core.replication.log import voters as voters_module
 from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.replication.log.voters import (
     CAUGHT_UP_ENTRIES,
-    HEARD_S,
+    RECENT_S,
     VoterUpkeep,
     next_configuration,
     voters_due,
@@ -34,7 +34,7 @@ def known(revision, *numbers, copies=3):
     return MembersKnown(revision, copies, [record(number) for number in numbers])
 
 
-def test_only_a_newer_list_replaces_another_one_and_is_there_when_listeners_are_called():
+def test_only_a_newer_list_is_accepted_and_it_is_in_place_before_listeners_are_called():
     members, heard = MemberList(known(5, 1)), list[tuple[int, int]]()
     members.listen(lambda now: heard.append((now.revision, members.layout.revision)))
     for revision, is_newer in ((6, True), (6, False), (4, False), (0, False), (9, True)):
@@ -206,7 +206,7 @@ def test_no_change_of_voters_stops_a_cluster_that_works():
     assert first_stop() == ""
 
 
-def test_without_looking_who_is_there_a_change_of_voters_stops_the_cluster(monkeypatch):
+def test_without_the_liveness_check_a_change_of_voters_stops_the_cluster(monkeypatch):
     monkeypatch.setattr(voters_module, "is_majority", lambda alive, voters: True)
     assert "becomes" in first_stop()
 
@@ -221,7 +221,7 @@ def test_the_number_of_voters_tolerates_the_most_failures():
 
 
 class Leader:
-    """What `VoterUpkeep` sees of consensus, set by hand."""
+    """What `VoterManager` sees of consensus, set by hand."""
 
     def __init__(self):
         self.leads = True
@@ -269,14 +269,14 @@ def upkeep(leader, clock):
 @pytest.mark.parametrize(
     ("lacks", "log", "heard_s", "applied", "promoted"),
     [
-        (CAUGHT_UP_ENTRIES, 1000, HEARD_S - 0.1, 100, True),
+        (CAUGHT_UP_ENTRIES, 1000, RECENT_S - 0.1, 100, True),
         (CAUGHT_UP_ENTRIES + 1, 1000, 0, 100, False),
         (CAUGHT_UP_ENTRIES, CAUGHT_UP_ENTRIES, 0, 100, False),  # it has nothing of a young log: it never ran
-        (0, 1000, HEARD_S + 0.1, 100, False),
+        (0, 1000, RECENT_S + 0.1, 100, False),
         (0, 1000, 0, 99, False),  # the member list is ahead of the log
     ],
 )
-def test_a_recently_heard_learner_that_lacks_few_entries_is_promoted(
+def test_a_responsive_learner_that_lacks_few_entries_is_promoted(
     upkeep, leader, clock, lacks, log, heard_s, applied, promoted
 ):
     leader.last_index, leader.applied_index = log, applied
@@ -309,7 +309,7 @@ async def test_no_node_is_promoted_before_removals_are_applied(upkeep, leader):
     assert leader.read_at == [101], "it is read once"
 
 
-def test_a_witness_votes_only_after_it_has_read_of_all_full_nodes(leader, clock):
+def test_a_witness_votes_only_after_it_knows_all_full_nodes(leader, clock):
     witness = replace(member(9, role="vault"), witness=True)
     members = MemberList(known_members(100, 3, [member(1), member(2), witness]))
     reports = {}
@@ -343,7 +343,7 @@ async def test_only_the_leader_changes_voters(upkeep, leader, clock):
     await cancel(running)
 
 
-def test_a_vault_takes_new_voters_only_from_a_majority_of_those_before():
+def test_a_vault_takes_new_voters_only_from_a_majority_of_the_previous_voters():
     everybody = [member(number) for number in range(1, 6)]
     nodes = [each.node for each in everybody]
 
@@ -360,7 +360,7 @@ def test_a_vault_takes_new_voters_only_from_a_majority_of_those_before():
     members.offer(named(0, 1, 3), nodes[0])
     members.offer(named(0, 1, 3), nodes[1])
     assert members.voters == (nodes[0], nodes[1], nodes[3])
-    with pytest.raises(InvalidInput, match="no log can have"):
+    with pytest.raises(InvalidInput, match="implausible revision"):
         members.offer(named(0, revision=2**63 - 1), nodes[0])
     members.offer(named(4))
     assert members.voters == (nodes[4],), "the owner of the sheet decides alone"

@@ -1,4 +1,4 @@
-"""A new secret epoch: on a majority before the log hears of it, and only ever handed to listed full nodes."""
+"""Secret rotation: a new secret reaches a majority before it is logged, and is sent only to listed full nodes."""
 
 import pytest
 
@@ -106,7 +106,7 @@ async def test_a_rotation_refused_by_the_log_fails(world):
 
 
 @pytest.mark.parametrize("first", [{}, {TWO: b"w" * 32}], ids=["lacks it", "has another one"])
-async def test_a_node_that_was_offline_asks_full_nodes_until_one_sends_the_secret_of_the_log(world, first):
+async def test_a_node_that_was_offline_queries_full_nodes_until_one_sends_the_current_secret(world, first):
     secret = b"t" * 32
     world.lacking = SecretEpochFacts(2, ClusterSecrets({2: secret}, 2).hash(2), b"certificate", False, 7)
     world.told = {**first, THREE: secret}

@@ -1,4 +1,4 @@
-"""What a witness gets, and what comes back from it."""
+"""The witness: encryption of its log entries, compaction, and a full or damaged log."""
 
 import asyncio
 import os
@@ -48,7 +48,7 @@ def sealing(secrets, *ahead):
     )
 
 
-def test_a_witness_gets_no_name_and_gives_back_every_byte():
+def test_entries_sealed_for_a_witness_hide_file_names_and_round_trip():
     old, new = (ClusterSecrets({number: os.urandom(32)}, number) for number in (1, 2))
     sent = sealing(new).outgoing(VAULT, ENTRIES)
     assert b"diary" not in sent.entries[0].data
@@ -105,7 +105,7 @@ async def started(folder):
     here.state.close()
 
 
-async def test_a_full_witness_takes_no_entry_and_still_votes(tmp_path, monkeypatch):
+async def test_a_witness_with_a_full_log_accepts_no_entry_and_still_votes(tmp_path, monkeypatch):
     monkeypatch.setattr(witness_module, "LOG_BYTES_MAX", 1000)
     big = [LogEntry(number, 1, COMMAND, bytes(900)) for number in (1, 2, 3)]
     async with started(tmp_path) as here:
@@ -131,7 +131,7 @@ async def test_a_witness_keeps_what_an_earlier_leader_of_0_5_0_lacks(tmp_path, m
             await here.answer(message, sender)
             here.places[NodeId(sender)] = LogPlace(0, leader_index=3)  # FULL: two entries that nobody else has got
             while here.places:
-                here.clock.advance(witness_module.LOOK_S)
+                here.clock.advance(witness_module.CHECK_INTERVAL_S)
                 await asyncio.sleep(0.001)
         await until(lambda: here.witness.log.first_index != 1)
         assert here.witness.log.first_index == 2

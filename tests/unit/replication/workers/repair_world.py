@@ -1,4 +1,4 @@
-"""Nodes that ask each other to confirm, hold and release copies: the real handlers and workers, links in memory."""
+"""A test fixture for repair: nodes with the real request handlers and workers, connected by in-memory links."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ async def test_a_missing_copy_is_reported_to_the_node_that_lacks_it_and_again_if
     await world.store(77, lacking=[lacking])
     await world.rest(SETTLE_S + 2)
     assert world.shelves[lacking].owed == [world.address(77)]
-    assert world.audit.totals().under == 0  # it may be the late copy of a store
+    assert world.audit.totals().under == 0  # it may belong to an upload and be waiting for a deferred fsync
     await world.rest(max(LATE_S, AGAIN_S))
     assert world.shelves[lacking].owed == [world.address(77)] * 2
     assert world.audit.short() == {world.address(77).digest: 2}
@@ -56,7 +56,7 @@ async def test_a_missing_copy_is_reported_to_the_node_that_lacks_it_and_again_if
     assert (totals.under, totals.left, totals.left_bytes) == (1, 1, 10)
 
 
-async def test_the_last_copies_of_a_store_do_not_count_as_missing_while_they_are_synced(world):
+async def test_the_last_copies_of_an_upload_do_not_count_as_missing_while_they_are_fsynced(world):
     await world.rest()
     late = world.placed(77)[0]
     await world.store(77, lacking=[late])
@@ -71,7 +71,7 @@ async def test_the_last_copies_of_a_store_do_not_count_as_missing_while_they_are
     assert world.audit.totals().found == {3: 51, 1: 1}
 
 
-async def test_a_copy_that_a_returning_node_lacks_counts_as_missing_at_once(world):
+async def test_a_copy_that_a_returning_node_lacks_counts_as_missing_immediately(world):
     await world.rest()
     away = next(node for node in world.placed(77) if node != ME)
     world.down.add(away)
@@ -131,7 +131,7 @@ async def test_the_copies_of_a_lost_node_are_replaced_once_it_is_out(world):
     assert (world.audit.totals().left, world.audit.totals().found) == (0, {3: 60})
 
 
-async def test_a_surplus_copy_is_released_and_an_unknown_chunk_only_reported(world):
+async def test_a_surplus_copy_is_released_and_an_orphan_only_reported(world):
     (elsewhere,) = set(world.nodes) - set(world.placed(0))
     shelf = world.shelves[elsewhere]
     shelf.behind = True
@@ -199,7 +199,7 @@ async def test_only_the_leader_audits_and_a_new_one_starts_again(world):
     assert sum(isinstance(request, AskInventory) and request.nonce == b"" for request in world.asked) == 3
 
 
-async def test_a_restarted_node_is_waited_for_briefly_while_it_counts_and_told_what_it_lacks(world):
+async def test_a_restarted_node_is_waited_for_briefly_while_it_counts_and_notified_of_missing_chunks(world):
     node = world.nodes[2]
     held = world.restart(node)
     world.shelves[node].bare.chunks = held
@@ -219,7 +219,7 @@ async def test_a_restarted_node_is_waited_for_briefly_while_it_counts_and_told_w
     assert sorted(world.shelves[node].owed) == sorted(held)
 
 
-async def test_a_bucket_without_an_answer_is_checked_again(world):
+async def test_a_partition_whose_list_request_fails_is_checked_again(world):
     await world.rest()
     lacking = next(node for node in world.placed(77) if node != ME)
     world.mute.add(lacking)
@@ -233,7 +233,7 @@ async def test_a_bucket_without_an_answer_is_checked_again(world):
     assert sorted(world.shelves[lacking].owed) == sorted([same, world.address(77)])
 
 
-async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_bucket(world, monkeypatch):
+async def test_a_step_checks_a_limited_number_of_chunks_and_at_least_one_partition(world, monkeypatch):
     monkeypatch.setattr(audit, "STEP_CHUNKS", 5)
     same_bucket = [world.address(0).digest[:2] + bytes([number]) * 30 for number in range(1, 20)]
     world.catalog.references |= dict.fromkeys(same_bucket, 10)
@@ -318,11 +318,11 @@ async def test_the_time_of_the_next_reminder_is_known(desk):
     assert (desk.notices.again_s(lacks), desk.notices.again_s(RepairAdvice())) == (0.0, AGAIN_S)
 
 
-@pytest.mark.parametrize("change", ["started anew", "another layout", "forgotten"])
+@pytest.mark.parametrize("change", ["restarted", "another layout", "forgotten"])
 async def test_a_task_is_repeated_if_it_may_be_lost_or_has_changed(desk, change):
     fewest_first = OweChunks(CHUNKS[2] + CHUNKS[1], b"\x01\x02", 7)
     assert await owe(desk) == [(OTHER, fewest_first)]
-    if change == "started anew":
+    if change == "restarted":
         desk.restart(OTHER)
         await desk.reports.pull([OTHER])
     elif change == "forgotten":
@@ -337,7 +337,7 @@ async def test_a_task_without_an_answer_is_sent_again_next_time(desk):
         assert told == ([] if behind else [OTHER, ME])
 
 
-async def test_a_notice_names_the_copies_that_are_needed_and_another_number_is_told_at_once(desk):
+async def test_a_notice_names_the_target_copies_and_a_changed_target_is_sent_immediately(desk):
     desk.notices.chooses_copies = lambda: True
     for copies in (2, 2, 1):
         buckets = [RepairAdvice(released={OTHER: [each]}) for each in ((CHUNKS[0], copies), (CHUNKS[1], 0))]
@@ -357,7 +357,7 @@ async def test_a_message_contains_a_limited_number_of_tasks(desk):
 
 
 async def test_remembered_tasks_are_limited_and_the_oldest_is_sent_again(desk, monkeypatch):
-    monkeypatch.setattr(audit, "TOLD_MAX", 1)
+    monkeypatch.setattr(audit, "SENT_MAX", 1)
     await owe(desk)
     assert await owe(desk) == [(OTHER, OweChunks(CHUNKS[2], b"\x01", 7))]
 

@@ -1,4 +1,4 @@
-"""Catalog snapshots as chunks: content, spare chunks, schedule and pointers."""
+"""Catalog snapshots as chunks: content, parity chunks, schedule and pointers."""
 
 import asyncio
 import io
@@ -124,7 +124,7 @@ def test_any_lost_chunk_is_reconstructed(lengths):
         assert combine([spare, *others], 100)[: len(block)] == block
 
 
-def test_the_spares_of_any_snapshot_fit_one_page():
+def test_the_parity_chunks_of_any_snapshot_fit_one_page():
     assert group_size(1) == GROUP
     for chunks in (1, 8_192, 8_193, 500_000):
         assert -(-chunks // group_size(chunks)) <= PAGE_CHUNKS_MAX
@@ -253,7 +253,7 @@ def test_a_large_snapshot_is_replaced_later_and_one_that_lacks_many_files_earlie
     assert pauses == [68, 66, 17, 4, 4]
 
 
-async def test_a_recovered_cluster_gets_a_snapshot_at_once_whose_signed_pointer_wins_over_all_earlier_ones():
+async def test_a_recovered_cluster_gets_an_immediate_snapshot_whose_signed_pointer_wins_over_all_earlier_ones():
     bench = Bench(kept=[snapshot(1), snapshot(2)], recovered_at=25)
     assert await bench.upkeep.step()
     assert sorted(bench.signed) == [(0, 1, 1), (0, 1, 2), (1, 1, 3)]

@@ -52,7 +52,7 @@ class Bench:
         self.start("tom")
 
     def start(self, node):
-        """This node begins anew, with what it has on disk, and leads."""
+        """Restart this node with the state that it has on disk, as the leader."""
         self.log.leads = True
         state = self.states.setdefault(node, NodeState(self._folder / f"{node}.sqlite"))
         self.collect = GcWorker(
@@ -135,8 +135,8 @@ async def test_an_entry_condemns_a_limited_number_of_chunks(bench, monkeypatch):
 
 
 @pytest.mark.parametrize(("grace_ms", "waits_ms"), [(DAY, DAY), (0, STORING_MS)])
-async def test_an_unknown_chunk_has_a_grace_period_from_its_discovery(bench, grace_ms, waits_ms):
-    """Even if there is none for others: a store may still commit it."""
+async def test_an_orphan_has_a_grace_period_from_its_discovery(bench, grace_ms, waits_ms):
+    """Even if there is none for others: an upload may still commit it."""
     bench.keep(grace_ms=grace_ms)
     bench.pass_time(DAY)
     bench.strays = [(STRAY, 77)]
@@ -162,7 +162,7 @@ async def test_a_condemned_chunk_is_not_condemned_again_before_all_have_deleted_
     assert await bench.collect.step()
 
 
-async def test_what_a_laptop_still_has_is_collected_although_it_sleeps_each_night(bench):
+async def test_orphans_on_a_laptop_are_collected_although_it_sleeps_each_night(bench):
     for _ in range(3):
         bench.strays = [(STRAY, 77)]
         assert not await bench.collect.step()
@@ -174,7 +174,7 @@ async def test_what_a_laptop_still_has_is_collected_although_it_sleeps_each_nigh
     assert await bench.collect.step()
 
 
-async def test_unknown_chunks_are_collected_although_each_day_another_node_starts_and_leads(bench):
+async def test_orphans_are_collected_although_each_day_another_node_starts_and_leads(bench):
     bench.strays = [(STRAY, 77)]
     for node in ("tom", "ann", "sue"):  # a cluster that runs for eight hours a day
         bench.start(node)
@@ -186,8 +186,8 @@ async def test_unknown_chunks_are_collected_although_each_day_another_node_start
     assert await bench.collect.step()
 
 
-async def test_all_unknown_chunks_wait_at_the_same_time_and_those_with_a_reference_stay(bench, monkeypatch):
-    monkeypatch.setattr(gc, "UNKNOWN_LOOKED_AT", 4)
+async def test_the_grace_periods_of_all_orphans_run_concurrently_and_referenced_chunks_stay(bench, monkeypatch):
+    monkeypatch.setattr(gc, "STEP_ORPHANS", 4)
     monkeypatch.setattr(gc, "CONDEMNED_AT_ONCE", 3)
     await bench.files.store("key", os.urandom(CHUNK_BYTES_MIN))
     (stored,) = bench.files.world.stores[bench.files.world.me].chunks
@@ -204,7 +204,7 @@ async def test_all_unknown_chunks_wait_at_the_same_time_and_those_with_a_referen
 
 
 @pytest.mark.parametrize("end", ["part of a file", "lost with its node"])
-async def test_chunks_that_wait_no_more_leave_room_for_others(bench, monkeypatch, end):
+async def test_orphans_that_are_no_longer_tracked_free_their_slots_for_others(bench, monkeypatch, end):
     monkeypatch.setattr(orphans, "KEPT_MAX", 1)
     monkeypatch.setattr(orphans, "GONE_MS", MINUTE)
     stored = Address.of(b"stored")
@@ -230,7 +230,7 @@ async def test_after_an_error_or_while_deleting_is_suspended_chunks_are_condemne
     bench.log.failure = failure
     with pytest.raises(type(failure)):
         await bench.collect.step()
-    said = [("error", "nothing is collected: the audit cannot read its notes")]
+    said = [("error", "garbage collection failed: the audit cannot read its notes")]
     assert (bench.events.lines, bench.log.commands) == (said if isinstance(failure, StoreError) else [], [])
     bench.log.failure, bench.why_not = None, "an operator has not allowed it again"
     assert not await bench.collect.step()
@@ -382,7 +382,7 @@ async def test_parts_of_an_unfinished_multipart_upload_are_purged(expiring, monk
     assert expiring.numbers("‛uploads/old/2") == []
 
 
-async def test_what_s3_shows_of_a_bucket_with_versioning_never_expires(expiring):
+async def test_versions_visible_in_a_versioned_s3_bucket_never_expire(expiring):
     assert expiring.log.apply(RaiseLevel(os.urandom(16), LEVEL, expiring.files.catalog.layout().revision)).reason == ""
     for bucket in ("box", "other"):
         await expiring.set_folder(bucket, created="1")
@@ -407,7 +407,7 @@ async def test_what_s3_shows_of_a_bucket_with_versioning_never_expires(expiring)
     assert expiring.numbers("box/k") == []
 
 
-async def test_a_removal_stays_as_long_as_a_locked_version_before_it(expiring):
+async def test_a_tombstone_stays_as_long_as_a_locked_version_before_it(expiring):
     expiring.log.apply(RaiseLevel(os.urandom(16), LEVEL, expiring.files.catalog.layout().revision))
     expiring.store("a", 3)
     (locked,) = expiring.numbers("a")[1:2]

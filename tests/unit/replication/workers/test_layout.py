@@ -1,4 +1,4 @@
-"""The leader's tasks for the layout: lost nodes, levels, and copies on vaults."""
+"""The leader's workers for the layout: marking nodes out, the feature level, and copies on vaults."""
 
 import asyncio
 from collections.abc import Callable
@@ -18,7 +18,7 @@ from dfs_core.model.ids import NodeId
 from dfs_core.model.layout import KEEPS_ON_VAULTS, LEVEL, Layout
 from dfs_core.model.liveness import HELD_FACTOR
 from dfs_core.model.member import Member, State
-from dfs_core.replication.log.feature_level import LOOK_S, PATIENCE_S, Levels
+from dfs_core.replication.log.feature_level import POLL_S, REPORT_WAIT_S, Levels
 from dfs_core.replication.log.members import MemberList, known_members
 from dfs_core.replication.workers.feature_level import LevelUpkeep, copies_on_vaults
 from dfs_core.replication.workers.mark_out import MarkOutWorker
@@ -140,7 +140,7 @@ async def test_a_leader_that_is_out_itself_returns(bench):
     assert bench.said() == [(1, "out", "joined")]
 
 
-async def test_a_node_that_is_heard_again_returns_once_it_has_read_that_it_was_out(bench):
+async def test_a_node_that_is_reachable_again_returns_once_it_has_read_that_it_was_out(bench):
     bench.all_tell(n4=OUT_S)
     await bench.absence.step()
     bench.said()
@@ -177,7 +177,7 @@ async def test_held_nodes_go_out_one_by_one_and_a_new_leader_waits_again():
     assert bench.said() == [(5, "joined", "out")]
 
 
-async def test_a_decision_made_meanwhile_is_kept(bench):
+async def test_a_concurrent_change_of_a_member_is_not_overwritten(bench):
     bench.all_tell(n4=OUT_S)
     bench.states[4] = "draining"  # decided, and not yet in this node's list
     assert await bench.absence.step()
@@ -292,11 +292,11 @@ async def test_raising_the_level_waits_briefly_for_a_member_that_has_not_reporte
     await bench.clock.sleeping()
     if has_just_started:
         bench.reports[OTHER] = told
-        bench.clock.advance(LOOK_S)
+        bench.clock.advance(POLL_S)
         await reaching
         assert bench.level_now == LEVEL
     else:
-        bench.clock.advance(PATIENCE_S)
+        bench.clock.advance(REPORT_WAIT_S)
         with pytest.raises(Refused, match=OTHER.short):
             await reaching
 
@@ -313,7 +313,7 @@ async def test_raising_the_level_waits_briefly_for_a_member_that_has_not_reporte
         ((100, 10), 2, 20, 1),  # the small one could not have its copy of everything
     ],
 )
-def test_vaults_keep_two_copies_while_they_have_room(capacities, now, stored, wanted):
+def test_vaults_keep_two_copies_while_they_have_space(capacities, now, stored, wanted):
     vaults = [member(node, "vault", size * GIB) for node, size in zip((VAULT, SECOND), capacities, strict=False)]
     layout = Layout(1, (member(ME), member(OTHER), *vaults), 3, now)
     assert copies_on_vaults(layout, stored * GIB) == wanted

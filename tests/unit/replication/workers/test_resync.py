@@ -1,4 +1,4 @@
-"""Missing and misplaced copies: the queue, transfers, and what is done first."""
+"""Repair of missing and misplaced copies: the queue, transfers, and priorities."""
 
 import asyncio
 from unittest.mock import Mock
@@ -9,7 +9,7 @@ from dfs_core.encoding.peer_messages import AskChunks
 from dfs_core.errors import ChunkNotFound, PeerError, PeerUnreachable, RemoteProtocolError, StoreFull
 from dfs_core.limits import GIB, RESYNC_BACKOFF_S_MAX
 from dfs_core.model.ids import Address
-from dfs_core.replication.workers import resync as owed_module
+from dfs_core.replication.workers import resync as resync_module
 from dfs_core.replication.workers.resync import PendingCopies, work_off
 from dfs_core.replication.workers.worker import Runner, WorkerStats
 from dfs_core.store.local_backend import FileChunkStore
@@ -51,7 +51,7 @@ class Bench(Cluster):
 
 @pytest.fixture
 async def bench(tmp_path, monkeypatch):
-    monkeypatch.setattr(owed_module, "LOOK_S", 0.005)
+    monkeypatch.setattr(resync_module, "POLL_S", 0.005)
     made = Bench(tmp_path)
     yield made
     await made.close()
@@ -62,7 +62,7 @@ async def bench(tmp_path, monkeypatch):
     [(ME, OTHER, OTHER), (THIRD, OTHER, THIRD), (THIRD, ME, THIRD)],
     ids=["its own copy", "one that this node has to send", "one that this node lacks"],
 )
-async def test_when_a_node_returns_the_copies_that_need_it_are_made_at_once(bench, source, holder, away):
+async def test_when_a_node_returns_the_copies_that_need_it_are_made_immediately(bench, source, holder, away):
     await bench.stores[source].put(TEA, b"tea")
     bench.down.add(away)
     bench.owed.owe(TEA, holder)
@@ -147,7 +147,7 @@ async def owe_many(bench, holder, number, size=600):
     return {Address.of(data): data for data in contents}
 
 
-async def test_small_chunks_that_this_node_lacks_come_together(bench):
+async def test_small_chunks_that_this_node_lacks_are_fetched_in_a_batch(bench):
     contents = await owe_many(bench, ME, 400)
     await until(lambda: 400 in bench.lengths and bench.lengths[-1] == 0)
     assert bench.stores[ME].chunks == contents
@@ -157,7 +157,7 @@ async def test_small_chunks_that_this_node_lacks_come_together(bench):
 
 
 @pytest.mark.parametrize(("held", "messages"), [(50, 1), (200, 0)])
-async def test_a_returned_node_is_asked_once_what_it_lacks_and_gets_small_chunks_together(bench, held, messages):
+async def test_a_returned_node_is_queried_once_and_gets_its_missing_small_chunks_in_a_batch(bench, held, messages):
     for number in range(held):
         data = b"%06d" % number * 100
         await bench.stores[OTHER].put(Address.of(data), data)
@@ -170,7 +170,9 @@ async def test_a_returned_node_is_asked_once_what_it_lacks_and_gets_small_chunks
 
 
 @pytest.mark.parametrize(("size", "damaged"), [(300_000, False), (600, True)])
-async def test_many_chunks_come_even_if_they_do_not_fit_together_or_one_holder_has_damaged_ones(bench, size, damaged):
+async def test_many_chunks_are_fetched_even_if_they_exceed_one_batch_or_one_holder_has_damaged_ones(
+    bench, size, damaged
+):
     bench.me.peers.answering = {OTHER: b"rot"} if damaged else {}
     contents = await owe_many(bench, ME, 40, size)
     await until(lambda: 40 in bench.lengths and bench.lengths[-1] == 0)
@@ -178,7 +180,7 @@ async def test_many_chunks_come_even_if_they_do_not_fit_together_or_one_holder_h
 
 
 @pytest.mark.parametrize("holder", [ME, OTHER], ids=["here", "there"])
-async def test_a_full_disk_leaves_the_chunks_owed_and_they_are_not_moved_in_vain(bench, holder):
+async def test_a_full_disk_leaves_the_chunks_queued_and_they_are_not_moved_in_vain(bench, holder):
     bench.stores[holder].set_capacity(0)
     await owe_many(bench, holder, 40)
     await until(lambda: bench.lengths.count(40) > 20)
@@ -256,7 +258,7 @@ async def test_no_task_is_lost_on_a_full_disk(owed, monkeypatch):
 
 
 async def test_the_number_of_unsaved_tasks_is_limited(owed, monkeypatch):
-    monkeypatch.setattr(owed_module, "ARRIVED_MAX", 2)
+    monkeypatch.setattr(resync_module, "BUFFERED_MAX", 2)
     for number in range(5):
         owed.owe(Address.of(bytes([number])), OTHER)
     assert len(await due(owed)) == 2
@@ -300,10 +302,10 @@ async def test_after_a_start_all_tasks_are_due(cluster, owed):
     owed.owe(TEA, OTHER)
     (item,) = await due(owed)
     await owed.failed(item, "it is on no reachable node", owed.returns)
-    anew = PendingCopies(
+    restarted = PendingCopies(
         context(node=ME, clock=cluster.clock), ResyncQueue(cluster.nodes[ME].state), lambda length: None
     )
-    assert await due(anew) == [item]
+    assert await due(restarted) == [item]
 
 
 async def test_fetching_for_repair_is_counted_once_and_creates_no_tasks_on_other_nodes(cluster):
@@ -318,7 +320,7 @@ async def test_fetching_for_repair_is_counted_once_and_creates_no_tasks_on_other
     assert await here.mover.settle(TEA, other.node) == 0
 
 
-async def test_a_task_for_a_chunk_that_nobody_has_is_dropped_only_if_it_was_collected(cluster):
+async def test_a_task_for_a_chunk_that_no_node_has_is_dropped_only_if_it_was_collected(cluster):
     here, other, _ = cluster.placed(TEA)
     with pytest.raises(ChunkNotFound):
         await here.mover.settle(TEA, here.node)
@@ -327,9 +329,9 @@ async def test_a_task_for_a_chunk_that_nobody_has_is_dropped_only_if_it_was_coll
     assert await here.mover.settle(TEA, other.node) == 0
     await settle()
     await here.owed.flush()
-    assert here.owed.length() == 0, "looking for it owed it anew"
+    assert here.owed.length() == 0, "the attempt to fetch it queued it again"
     cluster.down.add(cluster.misplaced(TEA).node)
-    assert await here.mover.settle(TEA, here.node) == 0, "a node that is away for good would keep it waiting"
+    assert await here.mover.settle(TEA, here.node) == 0, "a node that never returns would keep it waiting"
     here.referenced = True
     with pytest.raises(PeerError):
         await here.mover.settle(TEA, here.node)
@@ -358,7 +360,7 @@ async def test_a_chunk_moves_to_its_new_holder_and_then_leaves_its_old_one(settl
     leaving.surplus.release(held, 1)
     assert await leaving.rebalance.step()
     assert sorted(leaving.store.chunks) == held, "the new holders have nothing yet"
-    assert "release once" in leaving.rebalance.figures.detail
+    assert "to delete once" in leaving.rebalance.figures.detail
     for node in settled.nodes.values():
         lacking = [one for one in held if node in settled.placed(one) and one not in node.store.chunks]
         await node.owed.owe_here(lacking, bytes([3] * len(lacking)))
@@ -384,16 +386,16 @@ async def test_tasks_that_are_not_due_are_counted_but_not_started(settled):
     assert misplaced.rebalance.figures.waiting == 1
 
 
-async def test_repair_syncs_a_copy_that_nobody_asked_to_sync(cluster, tmp_path):
+async def test_repair_fsyncs_a_copy_whose_deferred_fsync_was_never_requested(cluster, tmp_path):
     me, *_ = cluster.placed(TEA)
     store = await FileChunkStore.open(tmp_path, packed_bytes=-1)
     await store.put_unsynced(TEA, b"tea")
     assert await me.mover_over(store).settle(TEA, me.node) == 0
-    assert await store.has(TEA), "otherwise the audit would report it as missing for ever"
+    assert await store.has(TEA), "otherwise the audit would report it as missing indefinitely"
     await store.close()
 
 
-async def test_what_an_absent_node_lacks_does_not_hold_up_other_chunks(cluster):
+async def test_repairs_for_an_unreachable_node_do_not_hold_up_other_chunks(cluster):
     me, *others = cluster.placed(TEA)
     for node in others:
         await node.store.put(TEA, b"tea")

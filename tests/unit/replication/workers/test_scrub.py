@@ -1,4 +1,4 @@
-"""Every chunk is re-read in its time; what is damaged is dealt with at once, what is gone is noticed."""
+"""Scrub: every chunk is read once per period, damaged copies are quarantined, and missing ones are detected."""
 
 import asyncio
 from unittest.mock import Mock
@@ -35,7 +35,7 @@ class Forgetful(MemoryChunkStore):
 
 
 class Bench:
-    """The worker over a store in memory, its place in a dictionary; `restart` is the node's."""
+    """The worker with an in-memory chunk store and state. `restart` simulates a restart of the node."""
 
     def __init__(self):
         self.store, self.clock = Forgetful(), ManualClock()
@@ -94,10 +94,10 @@ async def test_a_scrub_is_spread_over_its_period_and_reads_every_chunk_once(benc
     assert bench.read[: len(CHUNKS)] == sorted(bench.store.chunks)
     assert (await bench.scrub.status()).tours == 1
     assert max(read) < len(CHUNKS) / 10 * 2.5, "no tenth of the time has a quarter of the work"
-    assert bench.notes == [("info", "scrub: 200 chunks are checked, 0 were damaged")]
+    assert bench.notes == [("info", "scrub: 200 chunks checked, 0 were damaged")]
 
 
-async def test_a_scrub_reads_what_a_vault_holds(bench, tmp_path):
+async def test_a_scrub_reads_the_deletion_hold_of_a_vault(bench, tmp_path):
     holding = HoldingStore(bench.store, HeldIndex(tmp_path / HELD_NAME), bench.clock)
     bench.restart(holding)
     held = [Address.of(data) for data in CHUNKS[:20]]
@@ -126,7 +126,7 @@ async def test_a_scrub_continues_where_it_was_after_a_restart(bench):
     assert len(again) <= PAGE, "at most what was not saved yet is read again"
 
 
-async def test_a_requested_scrub_does_not_wait_and_reports_each_bucket(bench):
+async def test_a_requested_scrub_does_not_wait_and_reports_each_partition(bench):
     begun = await bench.scrub.start_now()
     assert (begun.hurried, begun.checked, begun.total) == (True, 0, 200)
     assert await bench.scrub.step()
@@ -168,8 +168,8 @@ async def test_one_scrub_quarantines_every_damaged_copy_and_reports_files_delete
     assert (status.last_damaged, len(bench.store.quarantined)) == (len(bad), len(bad))
     assert (status.missing, status.last_checked) == (3, 197)
     assert bench.notes == [
-        ("error", "scrub: 3 chunk files are gone; what is missing is fetched again"),
-        ("warning", f"scrub: 197 chunks are checked, {len(bad)} were damaged"),
+        ("error", "scrub: 3 chunk files have disappeared; needed ones will be fetched again"),
+        ("warning", f"scrub: 197 chunks checked, {len(bad)} were damaged"),
     ]
 
 
@@ -188,7 +188,7 @@ async def test_a_scrub_that_is_far_too_late_raises_an_alarm_unless_the_node_was_
     assert bench.scrub.alarm() == [], "the next tour has its own time"
 
 
-async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_read_is_passed_over(bench, monkeypatch):
+async def test_a_failing_disk_stops_the_scrub_but_a_chunk_that_only_root_may_read_is_skipped(bench, monkeypatch):
     chunks, get, disk_fails = sorted(bench.store.chunks), bench.store.get, True
     locked = chunks.pop(30)
 
@@ -214,14 +214,14 @@ async def test_a_damaged_catalog_raises_an_alarm_until_a_scrub_finds_it_intact(b
     await bench.scrub.start_now()
     await bench.work()
     (alarm,) = bench.scrub.alarm()
-    assert wrong in alarm and "makes it anew" in alarm
+    assert wrong in alarm and "rebuild it" in alarm
     assert [level for level, text in bench.notes if wrong in text] == ["error"]
     await bench.scrub.start_now()
     await bench.work()
     assert bench.scrub.alarm() == []
 
 
-async def test_chunks_that_share_files_are_read_in_their_order_on_disk(bench, monkeypatch):
+async def test_packed_chunks_are_read_in_their_order_on_disk(bench, monkeypatch):
     on_disk = sorted(bench.store.chunks, key=lambda address: address.digest[::-1])[::2]
     read = []
 

@@ -1,4 +1,4 @@
-"""A copy in the wrong place goes only when every placed holder has just confirmed its own, under one layout."""
+"""A misplaced copy is deleted only after every proper holder has confirmed its own copy under the same layout."""
 
 import asyncio
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from dfs_core.limits import RESYNC_BACKOFF_S_MAX, RESYNC_BACKOFF_S_MIN
 from dfs_core.model.ids import Address
 from dfs_core.model.placement import holders
 from dfs_core.replication.workers import resync
-from dfs_core.replication.workers.resync import PATIENCE_S, Surplus
+from dfs_core.replication.workers.resync import UNRESPONSIVE_S, Surplus
 from dfs_core.server import peer_api
 
 from .repair_world import Cluster, nothing_happens
@@ -105,7 +105,7 @@ async def test_a_copy_that_cannot_be_deleted_waits_and_counts_as_kept(bench, mon
     assert await bench.again() == [TEA]
 
 
-async def test_nobody_waits_for_a_holder_that_comes_and_goes(tmp_path):
+async def test_deletion_does_not_wait_for_an_intermittent_holder(tmp_path):
     cluster = Cluster(tmp_path, nodes=5, copies=3)
     laptop = cluster.placed(TEA)[0]
     cluster.change(laptop, away_ms=1)
@@ -233,7 +233,7 @@ async def test_an_older_report_deletes_nothing_after_the_number_was_raised(chose
     assert (chosen.kept, chosen.surplus.length) == (True, 0)
 
 
-async def test_with_fewer_copies_the_holders_of_fewer_confirm_once_no_store_counts_on_this_one(chosen):
+async def test_after_the_number_is_lowered_the_remaining_holders_confirm_and_a_pinned_copy_stays(chosen):
     relied = next(node for node in chosen.cluster.nodes.values() if node is not chosen.me).chunks.relied
     relied.add("store", [TEA])
     assert (await chosen.release(), chosen.kept) == ([], True)
@@ -278,13 +278,13 @@ async def test_without_one_order_for_all_numbers_they_delete_the_last_copy(tmp_p
     assert await copies_left_when_all_delete_what_is_too_many(tmp_path) == 0
 
 
-async def test_a_full_node_that_cannot_be_asked_is_waited_for_an_hour(chosen):
+async def test_a_full_node_that_does_not_respond_blocks_deletion_for_an_hour(chosen):
     (other,) = set(chosen.cluster.nodes) - {chosen.me.node, *(holder.node for holder in chosen.holders)}
     chosen.cluster.down.add(other)
     assert await chosen.release() == []
     assert await chosen.again() == []
     assert chosen.kept
-    chosen.cluster.clock.advance(PATIENCE_S)
+    chosen.cluster.clock.advance(UNRESPONSIVE_S)
     assert await chosen.again() == [TEA]
 
 
@@ -301,7 +301,7 @@ async def test_a_copy_is_forgotten_that(bench, what):
 
 
 @pytest.mark.parametrize("state", ["out", "removed"])
-async def test_with_fewer_holders_than_wanted_copies_none_is_deleted(bench, state):
+async def test_with_fewer_holders_than_target_copies_none_is_deleted(bench, state):
     """Two of four nodes are out, and one of them is here again and holds a copy. Or all of them were removed."""
     for node in (bench.me, bench.holders[0]) if state == "out" else bench.cluster.nodes.values():
         bench.cluster.change(node, state=state)

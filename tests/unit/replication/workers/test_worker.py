@@ -8,7 +8,7 @@ import pytest
 
 from dfs_core.errors import InvalidInput, NoMajority, StoreFull
 from dfs_core.replication.workers.worker import (
-    ERROR_REST_S_MAX,
+    ERROR_BACKOFF_S_MAX,
     PACE_MAX,
     REST_S_MAX,
     Hours,
@@ -84,7 +84,7 @@ async def bench():
     await cancel(made.running)
 
 
-async def test_a_worker_rests_after_a_step_in_proportion_to_its_pace_up_to_a_limit(bench):
+async def test_a_worker_sleeps_after_a_step_in_proportion_to_its_pace_up_to_a_limit(bench):
     bench.worker.give(3.0, 10_000.0, 1.0)
     await bench.clock.sleeping()
     assert bench.state == "busy"
@@ -100,7 +100,7 @@ async def test_a_worker_rests_after_a_step_in_proportion_to_its_pace_up_to_a_lim
     assert bench.state == "busy"
 
 
-async def test_a_worker_with_pace_zero_never_rests_but_lets_others_run(bench):
+async def test_a_worker_with_pace_zero_never_sleeps_but_lets_others_run(bench):
     bench.runner.set_pace(0.0)
     bench.worker.give(*[0.0] * 5)
     await settle()
@@ -133,7 +133,7 @@ async def test_a_paused_worker_finishes_its_step_and_starts_no_other(bench):
     assert bench.state == "paused"
 
 
-async def test_hurrying_a_worker_ends_its_rest_but_not_its_pause(bench):
+async def test_run_now_ends_the_sleep_of_a_worker_but_not_its_pause(bench):
     bench.worker.give(3.0)
     await bench.clock.sleeping()
     await pass_time(bench.clock, 3.0)
@@ -152,7 +152,7 @@ async def test_hurrying_a_worker_ends_its_rest_but_not_its_pause(bench):
     assert (bench.state, bench.worker.stepped) == ("paused", stepped)
 
 
-async def test_a_worker_with_hours_works_only_then_unless_it_is_asked_for(bench):
+async def test_a_worker_with_hours_works_only_then_unless_a_run_is_requested(bench):
     bench.clock.set_wall(datetime.datetime(2026, 12, 22, 12, 0).timestamp())
     bench.runner.set_hours(Hours.parse("22-6"))
     bench.runner.set_pace(0.0)
@@ -171,7 +171,7 @@ async def test_a_worker_with_hours_works_only_then_unless_it_is_asked_for(bench)
 
 
 @pytest.mark.parametrize("text", ["", "6", "6-6", "24-6", "1-25", "a-b", "1-6-7", "-1-6"])
-def test_hours_that_are_none_are_refused(text):
+def test_malformed_hours_are_refused(text):
     with pytest.raises(InvalidInput):
         Hours.parse(text)
 
@@ -188,10 +188,10 @@ async def test_an_expected_error_is_shown_and_retried_with_growing_pauses_until_
         while len(bench.worker.work) == before:
             await pass_time(bench.clock, 0.5)
         waited.append(bench.clock.now() - started)
-    assert waited == [1.0, 2.0, 4.0, 8.0, 16.0, *[ERROR_REST_S_MAX] * 4]
-    await pass_time(bench.clock, ERROR_REST_S_MAX)
+    assert waited == [1.0, 2.0, 4.0, 8.0, 16.0, *[ERROR_BACKOFF_S_MAX] * 4]
+    await pass_time(bench.clock, ERROR_BACKOFF_S_MAX)
     status = bench.runner.status()
-    assert (status.state, status.last_error_s) == ("idle", ERROR_REST_S_MAX), "the last error stays to be seen"
+    assert (status.state, status.last_error_s) == ("idle", ERROR_BACKOFF_S_MAX), "the last error stays to be seen"
     bench.worker.give(StoreFull("no room"))
     await settle()
     await pass_time(bench.clock, 1.0)
