@@ -1,1 +1,1 @@
-"""Keys: their list, folders, versions and contents."""
+"""The dashboard's Keys view: browse the cluster's files and folders, preview them, and manage their versions."""

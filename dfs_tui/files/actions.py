@@ -1,7 +1,8 @@
-"""Keys and their versions: details, locations, history, removing and undoing.
+"""Actions of the Keys view: inspect, preview, share, rename, delete and restore files, and undo these changes.
 
-The key under the cursor is inspected while its detail is on screen, once the cursor rests and every few seconds. While
-keys are filtered by node (`node:n3`), the nodes are asked where the keys are.
+While the detail box is on screen, the key under the cursor is inspected as soon as the cursor stops moving, and again
+every few seconds. While the list is filtered by node (`node:n3`), the nodes are queried to find out which of them hold
+each key.
 """
 
 from __future__ import annotations
@@ -33,42 +34,44 @@ if TYPE_CHECKING:
     from dfs_tui.files.undo import Step
     from dfs_tui.files.versions_dialog import VersionRequest
 
-LOOKED_UP_MAX = 256  # keys whose versions are asked for before a deletion; for more, those in the list are used
-KEYS_NAMED = 6  # in a question; more are only counted
-REST_S = 0.12  # how long the cursor must stay before its key is inspected
-AGAIN_S = 5.0
-SEEN_TEXT_BYTES, SEEN_BYTES_MAX = 16 << 10, 8 << 20  # read for the detail; `i` reads more
-AT_ONCE = 4  # keys whose locations are asked for at the same time
+LOOKED_UP_MAX = 256  # up to this many keys, a deletion fetches their current versions; beyond, it uses the listed ones
+KEYS_NAMED = 6  # keys listed by name in a confirmation dialog; the rest are only counted
+DEBOUNCE_S = 0.12  # how long the cursor must stay on a key before the key is inspected
+REFRESH_S = 5.0
+DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX = 16 << 10, 8 << 20  # read limits for the preview in the detail box; `i` reads more
+LOOKUP_CONCURRENCY = 4  # concurrent requests for the locations of keys
 
 
 class Keys(Controller):
-    """Actions apply to the marked keys, else to the one under the cursor. Keys are passed by name, so a moving list
-    does no harm.
+    """The controller for actions on files in the Keys view.
+
+    Actions apply to the marked keys, or to the key under the cursor if none is marked. They refer to keys by name, not
+    by position, so the list may change while an action runs.
     """
 
     def prepare(self) -> None:
-        self._asked_key = ""
-        self._asked_at = 0.0
-        self._seen_size = Size()
-        self._looking: tuple[str, int, Size] | None = None  # the key, its version and the size of what shows it
-        self._resting: Timer | None = None
-        self._learned = False  # locations arrived since the last filtering
+        self._inspected_key = ""
+        self._inspected_at = 0.0
+        self._detail_size = Size()
+        self._previewed: tuple[str, int, Size] | None = None  # key, version and box size of the last preview
+        self._debounce_timer: Timer | None = None
+        self._has_new_locations = False  # whether locations have arrived since the filter was last applied
 
     @property
     def pane(self) -> KeysPane:
         return self.app.main(KeysPane, "#keys")
 
     def _selected_rows(self) -> list[str]:
-        """The marked rows, sorted, else the one under the cursor. Folders have a slash at the end."""
+        """Return the ids of the marked rows, sorted, or else of the row under the cursor. Folder ids end in a slash."""
         row = self.pane.table.cursor_id
         return sorted(self.bridge.marks.marked - {PARENT}) or ([row] if row not in ("", PARENT) else [])
 
     def selected(self) -> list[str]:
-        """The selected keys, with all keys below selected folders."""
+        """Return the selected keys, including all keys below selected folders."""
         return self.pane.keys_of(self._selected_rows(), self.bridge.listed)
 
     def selected_entries(self) -> list[KeyEntry]:
-        """The selected keys and folders. A folder's entry has its total size, and no version."""
+        """Return an entry for each selected key and folder. A folder's entry has its total size and no version."""
         index, found = self.bridge.listed, []
         for row in self._selected_rows():
             if row in index.entries:
@@ -81,7 +84,7 @@ class Keys(Controller):
     def do_remove(self) -> None:
         keys = self.selected()
         if self.bridge.past is not None:
-            self.say("The past cannot be changed: esc shows the current keys.", Level.WARNING)
+            self.say("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif keys:
             self.ask_remove(keys, [entry.key for entry in self.selected_entries() if entry.key.endswith("/")])
         else:
@@ -96,7 +99,11 @@ class Keys(Controller):
         self.app.lists.unmark()
 
     def ask_remove(self, keys: Sequence[str], folders: Sequence[str] = (), again: Step | None = None) -> None:
-        """Ask before removing keys, or doing a removal `again`. Those in `folders` are not named one by one."""
+        """Ask the user to confirm the deletion of `keys`, then delete them.
+
+        The dialog lists each of `folders` as one line instead of naming its keys. If `again` is given, confirming
+        redoes that undone step instead of starting a new deletion.
+        """
         named = [*folders, *(key for key in keys if not key.startswith(tuple(folders)))]
         entries = [self.bridge.keys.entries[key] for key in keys if key in self.bridge.keys.entries]
         size_bytes = sum(entry.size for entry in entries)
@@ -106,11 +113,14 @@ class Keys(Controller):
 
         def remove() -> None:
             bridge = self.bridge
-            seen: dict[str, int] = {}  # what was stored while the question was open is deleted, too, and z restores it
+            # If this stays empty, `remove` fetches the current versions. So undo also restores a version that was
+            # stored while the dialog was open.
+            versions: dict[str, int] = {}
             if len(keys) > LOOKED_UP_MAX:
-                seen = {key: bridge.keys.entries[key].version for key in keys if key in bridge.keys.entries}
+                versions = {key: bridge.keys.entries[key].version for key in keys if key in bridge.keys.entries}
             self.run(
-                bridge.steps.redo(again) if again is not None else bridge.files.remove(keys, folders, seen), "remove"
+                bridge.steps.redo(again) if again is not None else bridge.files.remove(keys, folders, versions),
+                "remove",
             )
             self.app.lists.unmark()
 
@@ -119,21 +129,24 @@ class Keys(Controller):
     # -- the key under the cursor
 
     def inspect_soon(self) -> None:
-        """Inspect the key under the cursor once the cursor rests."""
-        if self._resting is not None:
-            self._resting.stop()
-        self._resting = self.app.set_timer(REST_S, self._cursor_rests)
+        """Schedule an inspection of the key under the cursor for when the cursor has stopped moving."""
+        if self._debounce_timer is not None:
+            self._debounce_timer.stop()
+        self._debounce_timer = self.app.set_timer(DEBOUNCE_S, self._cursor_stopped)
 
-    def _cursor_rests(self) -> None:
-        self._resting = None
+    def _cursor_stopped(self) -> None:
+        self._debounce_timer = None
         if self.app.is_drawn and self.app.view_name == "keys":
             self.inspect_when_due()
             self.pane.show_detail(self.bridge.picture(self.glyphs))
 
     def inspect_when_due(self) -> None:
-        """Ask for details of the key under the cursor if it rests, and they are on screen and old."""
+        """Fetch the details of the key under the cursor if they are missing or out of date.
+
+        Do nothing while the cursor is moving or the detail box is hidden.
+        """
         if (
-            self._resting is not None
+            self._debounce_timer is not None
             or not self.app.is_drawn
             or self.app.view_name != "keys"
             or not self.pane.detail.display
@@ -142,107 +155,115 @@ class Keys(Controller):
         key = self.pane.table.cursor_id
         if key not in self.bridge.listed.entries:
             return
-        facts = self.bridge.facts
-        version = facts.entry.version if isinstance(facts, KeyDetail) and facts.entry.key == key else 0
-        moved = version not in (0, self.bridge.listed.entries[key].version)
+        detail = self.bridge.facts
+        version = detail.entry.version if isinstance(detail, KeyDetail) and detail.entry.key == key else 0
+        has_new_version = version not in (0, self.bridge.listed.entries[key].version)
         size = self.pane.detail.size
-        seen = key == self._asked_key and not moved and size == self._seen_size
-        if seen and self.bridge.now() - self._asked_at < AGAIN_S:
+        unchanged = key == self._inspected_key and not has_new_version and size == self._detail_size
+        if unchanged and self.bridge.now() - self._inspected_at < REFRESH_S:
             return
-        if not seen:
-            self.bridge.looked = self._looking = None
-        if key != self._asked_key:
+        if not unchanged:
+            self.bridge.looked = self._previewed = None
+        if key != self._inspected_key:
             self.bridge.facts = None
-        self._seen_size = size
-        self._asked_key, self._asked_at = key, self.bridge.now()
+        self._detail_size = size
+        self._inspected_key, self._inspected_at = key, self.bridge.now()
         then = self.bridge.listed.entries[key].version if self.bridge.past is not None else 0
         self.run(self._inspect(key, then), "inspect", "inspect", exclusive=True)
 
     async def _inspect(self, key: str, version: int) -> None:
         bridge = self.bridge
         found = await bridge.files.inspect(key, version)
-        if bridge is not self.bridge:  # another cluster may have a key of the same name
+        if bridge is not self.bridge:  # the user has switched to another cluster, which may have the same key
             return
-        self._learn_place(found)
-        if key == self._asked_key:
+        self._record_location(found)
+        if key == self._inspected_key:
             self.bridge.facts = found
             self._show_detail()
-        if isinstance(found, KeyDetail) and self._looking != (
-            at := (found.entry.key, found.entry.version, self._seen_size)
+        if isinstance(found, KeyDetail) and self._previewed != (
+            at := (found.entry.key, found.entry.version, self._detail_size)
         ):
-            self._looking = at
-            self.run(self._look(found.entry), "look", "look", exclusive=True)
+            self._previewed = at
+            self.run(self._load_preview(found.entry), "look", "look", exclusive=True)
 
-    async def _look(self, entry: KeyEntry) -> None:
-        """Look into the file, which may take longer than the next inspection."""
-        bridge, (width, height) = self.bridge, self._seen_size
-        looked = await bridge.files.look(entry, width, height // 2, SEEN_TEXT_BYTES, SEEN_BYTES_MAX)
-        if bridge is self.bridge and entry.key == self._asked_key:
-            bridge.looked = looked
-            if isinstance(looked, str):  # the node may come back
-                self._looking = None
+    async def _load_preview(self, entry: KeyEntry) -> None:
+        """Load the file's preview for the detail box. This is a separate task because it may outlast an inspection."""
+        bridge, (width, height) = self.bridge, self._detail_size
+        preview = await bridge.files.look(entry, width, height // 2, DETAIL_TEXT_BYTES, DETAIL_BYTES_MAX)
+        if bridge is self.bridge and entry.key == self._inspected_key:
+            bridge.looked = preview
+            if isinstance(preview, str):  # an error; retry at the next inspection, since the node may be back by then
+                self._previewed = None
             self._show_detail()
 
     def _show_detail(self) -> None:
         if self.app.is_drawn:
             self.pane.show_detail(self.bridge.picture(self.glyphs))
 
-    # -- where keys are
+    # -- key locations
 
     def settle_places(self) -> None:
-        """Filter again if new locations arrived."""
-        if self._learned:
-            self._learned = False
+        """Apply the filter again if nodes have reported new key locations since it was last applied."""
+        if self._has_new_locations:
+            self._has_new_locations = False
             self.bridge.keys.settle(self.bridge.wall())
 
     def show(self, text: str) -> None:
-        """Filter the keys by this line. If it filters by node, ask the nodes where the keys are."""
+        """Filter the key list by the expression `text`. If it filters by node, start fetching the keys' locations."""
         self.bridge.listed.show(filters.parse(text), self.bridge.wall())
         if self.bridge.keys.filter.nodes:
-            self.run(self._ask_places(), "places", "places", exclusive=True)
+            self.run(self._fetch_locations(), "places", "places", exclusive=True)
 
-    async def _ask_places(self) -> None:
-        """Ask about the first keys that match the rest of the filter. The others count as unknown."""
+    async def _fetch_locations(self) -> None:
+        """Fetch the locations of the first LOOKUPS_MAX keys that match the rest of the filter.
+
+        The locations of any further keys remain unknown.
+        """
         bridge = self.bridge
-        asked = iter(bridge.keys.unplaced[:ASKED_MAX])
+        pending = iter(bridge.keys.unplaced[:ASKED_MAX])
 
-        async def ask() -> None:
-            for key in asked:
+        async def fetch() -> None:
+            for key in pending:
                 found = await bridge.files.inspect(key)
                 if bridge is not self.bridge or not bridge.keys.filter.nodes:  # the cluster or the filter has changed
                     return
-                self._learn_place(found)
+                self._record_location(found)
 
-        await asyncio.gather(*(ask() for _ in range(AT_ONCE)))
+        await asyncio.gather(*(fetch() for _ in range(LOOKUP_CONCURRENCY)))
 
-    def _learn_place(self, found: KeyDetail | str) -> None:
-        """Remember which nodes have copies of a key."""
+    def _record_location(self, found: KeyDetail | str) -> None:
+        """Record which nodes hold copies of an inspected key. Do nothing if `found` is an error message."""
         if isinstance(found, str):
             return
         names = node_names(self.bridge.view)
         nodes = [node for node, held in found.holders.items() if held]
-        told = [*nodes, *(names[node] for node in nodes if node in names)]
-        if self.bridge.keys.place(found.entry.key, found.entry.version, told):
-            self._learned = True
+        holders = [*nodes, *(names[node] for node in nodes if node in names)]
+        if self.bridge.keys.place(found.entry.key, found.entry.version, holders):
+            self._has_new_locations = True
             self.app.draw_soon()
 
-    # -- contents
+    # -- previews
 
     def do_look(self) -> None:
         entry = self.bridge.listed.entries.get(self.pane.table.cursor_id)
         if entry is None:
-            self.say("There is no file to look into.", Level.WARNING)
+            self.say("There is no file to preview.", Level.WARNING)
             return
         from dfs_tui.files.preview_dialog import LookDialog
 
-        self.show_dialog(LookDialog(entry.key, partial(self.bridge.files.look, entry), self.glyphs, self._look_beside))
+        self.show_dialog(
+            LookDialog(entry.key, partial(self.bridge.files.look, entry), self.glyphs, self._adjacent_preview)
+        )
 
-    def _look_beside(self, step: int) -> tuple[str, Read] | None:
-        """Look into the next file in the list (step 1) or the previous one (-1)."""
+    def _adjacent_preview(self, step: int) -> tuple[str, Read] | None:
+        """Move the cursor to the next file (`step` 1) or the previous file (-1), for the preview dialog.
+
+        Returns the file's key and a function that renders its preview, or None if there is no such file.
+        """
         entry = self.bridge.listed.entries.get(self.pane.table.step_to_file(step))
         return None if entry is None else (entry.key, partial(self.bridge.files.look, entry))
 
-    # -- links
+    # -- sharing and opening
 
     def do_share(self) -> None:
         key = self.pane.table.cursor_id
@@ -258,7 +279,7 @@ class Keys(Controller):
     def do_open_key(self) -> None:
         row = self.pane.table.cursor_id
         entry = self.bridge.listed.entries.get(row)
-        if row.endswith("/"):  # as in vi, and as enter does
+        if row.endswith("/"):  # `l` opens a folder, like enter (and as in vi-style file managers)
             self.app.folders.open(row)
         elif row == PARENT:
             self.app.folders.leave()
@@ -269,38 +290,46 @@ class Keys(Controller):
         else:
             self.run(self.app.transfers.open_key(entry), "open")
 
-    # -- other names
+    # -- moving and copying
 
     def do_rename(self) -> None:
-        self._ask_name("mv")
+        self._prefill_command("mv")
 
     def do_duplicate(self) -> None:
-        self._ask_name("cp")
+        self._prefill_command("cp")
 
-    def _ask_name(self, verb: str) -> None:
-        """Open the command line with the present name as the new one, or with the folder for several."""
+    def _prefill_command(self, command: str) -> None:
+        """Open the command line, prefilled with a `mv` or `cp` command for the selected rows.
+
+        The proposed destination is the current name of a single row, or the parent folder if several rows are selected.
+        """
         rows = self._selected_rows()
         if len(rows) == 1:
             name = shell_word(rows[0])
-            self.app.commands.begin(f"{verb} {name} to {name}")
+            self.app.commands.begin(f"{command} {name} to {name}")
         elif rows:
-            self.app.commands.begin(f"{verb} to {shell_word(parent_of(rows[0]) or '/')}")
+            self.app.commands.begin(f"{command} to {shell_word(parent_of(rows[0]) or '/')}")
         else:
-            self.say("There is no key to name.", Level.WARNING)
+            self.say("There is no key to move or copy.", Level.WARNING)
 
     def transfer_to(self, target: str, *, moves: bool) -> None:
-        """Give the selected keys and folders another name, or with a slash at its end another folder."""
+        """Move the selected keys and folders to `target`, or copy them if `moves` is false.
+
+        `target` is the new name, or the destination folder if it ends in a slash.
+        """
         rows = self._selected_rows()
-        named: dict[str, str] = {}  # the new names, and who gets them
+        named: dict[str, str] = {}  # the source row for each new name
         for row in rows:
-            goes = target.endswith("/") and target != row and (len(rows) > 1 or not row.endswith("/") or target == "/")
-            named[(f"{target}{leaf_of(row)}" if goes else target.rstrip("/")).lstrip("/")] = row
+            into_folder = (
+                target.endswith("/") and target != row and (len(rows) > 1 or not row.endswith("/") or target == "/")
+            )
+            named[(f"{target}{leaf_of(row)}" if into_folder else target.rstrip("/")).lstrip("/")] = row
         if self.bridge.past is not None:
-            self.say("The past cannot be changed: esc shows the current keys.", Level.WARNING)
+            self.say("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif len(rows) > 1 and not target.endswith("/"):
-            self.say("Several keys need a folder: a name with a slash at its end.", Level.WARNING)
+            self.say("For several keys, the destination must be a folder: end it with a slash.", Level.WARNING)
         elif len(named) < len(rows):
-            self.say("Some of them have the same name, and one would replace the other there.", Level.WARNING)
+            self.say("Some selected keys have the same name and would overwrite each other.", Level.WARNING)
         else:
             of_rows = {new: (row, self.pane.keys_of([row], self.bridge.listed)) for new, row in named.items()}
             targets = [
@@ -313,32 +342,39 @@ class Keys(Controller):
                 self.run(self.bridge.files.transfer_keys(of_rows, moves=moves), "rename")
                 self.app.lists.unmark()
 
-            self._after_replacing([target for target in targets if target in self.bridge.keys.entries], transfer)
+            self._confirm_overwrite([target for target in targets if target in self.bridge.keys.entries], transfer)
 
-    def _after_replacing(self, taken: Sequence[str], act: Callable[[], None]) -> None:
-        """Ask first if other files have these names."""
+    def _confirm_overwrite(self, taken: Sequence[str], act: Callable[[], None]) -> None:
+        """Call `act`. If `taken` lists keys that it would overwrite, first ask the user to confirm."""
         if not taken:
             act()
             return
         title = "Replace this file?" if len(taken) == 1 else f"Replace {len(taken)} files?"
-        its = "It stays in its history" if len(taken) == 1 else "They stay in their histories"
+        its = (
+            "The replaced version stays in the history"
+            if len(taken) == 1
+            else "The replaced versions stay in the history"
+        )
         text = [*self.named(taken), "", f"{its}; z brings {'it' if len(taken) == 1 else 'them'} back."]
         self.confirm(title, text, ("r", "Replace", act), danger=True)
 
     # -- copies
 
     def do_copies(self) -> None:
-        """Open the command line for the number that the folder or file under the cursor is to have."""
+        """Open the command line, prefilled with a `copies` command for the folder or file under the cursor."""
         row = self.pane.table.cursor_id
         if self.bridge.past is not None:
-            self.say("The past cannot be changed: esc shows the current keys.", Level.WARNING)
+            self.say("Past and deleted keys are read-only: esc shows the current keys.", Level.WARNING)
         elif row in ("", PARENT):
             self.say("There is no folder or file here.", Level.WARNING)
         else:
             self.app.commands.begin(f"copies {shell_word(row)} ")
 
     async def choose_copies(self, path: str, copies: int) -> None:
-        """Give a folder or key a number of copies (0: that of the folder above), after saying what it means."""
+        """Set the number of copies of a folder or key. If existing files are affected, ask the user to confirm first.
+
+        If `copies` is 0, `path` inherits the number from its parent folder.
+        """
         bridge = self.bridge
         effect = await bridge.files.change_of_copies(path, copies)
         if effect is None:
@@ -346,13 +382,15 @@ class Keys(Controller):
         if not effect:
             await bridge.files.set_copies(path, copies)
             return
-        change = ("c", "Change them", lambda: self.run(bridge.files.set_copies(path, copies), "copies"))
-        self.confirm("Change the copies?", [effect], change)
+        change = ("c", "Change it", lambda: self.run(bridge.files.set_copies(path, copies), "copies"))
+        self.confirm("Change the number of copies?", [effect], change)
 
-    # -- bringing back
+    # -- restoring
 
     def do_restore(self) -> None:
-        """Bring back the selected files and folders of the past, or deleted ones."""
+        """Restore the files and folders that are selected in the list of deleted keys or of an earlier point in
+        time.
+        """
         past, keys = self.bridge.past, self.selected()
         if past is None or not keys:
             self.say("There is no file to restore.", Level.WARNING)
@@ -364,10 +402,10 @@ class Keys(Controller):
             self.run(self.bridge.files.bring_back(keys, folders, past), "restore")
             self.app.lists.unmark()
 
-        self._after_replacing([key for key in keys if key in now and now[key].version != then[key].version], restore)
+        self._confirm_overwrite([key for key in keys if key in now and now[key].version != then[key].version], restore)
 
     def named(self, keys: Sequence[str]) -> list[str]:
-        """Lines of a question: the first keys, and how many more there are."""
+        """Return the lines that list `keys` in a confirmation dialog: the first few names, then a count of the rest."""
         shown = [fmt.clip_middle(fmt.printable(key), 66, self.glyphs.ellipsis) for key in keys[:KEYS_NAMED]]
         return [*shown, f"and {len(keys) - KEYS_NAMED} more"] if len(keys) > KEYS_NAMED else shown
 
@@ -377,24 +415,27 @@ class Keys(Controller):
         key = self.pane.table.cursor_id
         if key in self.bridge.listed.entries:
             self.show_history(key)
-        elif not self.app.folders.leave():  # as in vi: only files have a history
-            self.say("There is no file here that has a history.", Level.WARNING)
+        elif not self.app.folders.leave():  # only files have a history; on other rows, `h` goes to the parent folder
+            self.say("Only files have a history: select a file first.", Level.WARNING)
 
     def show_history(self, key: str, chosen: int = 0) -> None:
-        """Show the versions of a key, which may be removed, with the cursor on the `chosen` one."""
+        """Open the dialog that lists the versions of `key`, with the cursor on version `chosen`.
+
+        This also works for a key that has been deleted.
+        """
         self.run(self._history(key, chosen), "history")
 
     async def _history(self, key: str, chosen: int) -> None:
         versions = await self.bridge.files.history(key)
         if isinstance(versions, str):
-            self.say(f"No history: {versions}", Level.ERROR)
+            self.say(f"Cannot load the history: {versions}", Level.ERROR)
             return
-        from dfs_tui.files.versions_dialog import VersionsDialog  # dialogs are imported when one is opened
+        from dfs_tui.files.versions_dialog import VersionsDialog  # imported on first use, for a faster start
 
         dialog = VersionsDialog(key, versions, node_names(self.bridge.view), self.glyphs, chosen=chosen)
-        self.ask(dialog, lambda request: self._after_versions(key, request))
+        self.ask(dialog, lambda request: self._handle_version_request(key, request))
 
-    def _after_versions(self, key: str, request: VersionRequest) -> None:
+    def _handle_version_request(self, key: str, request: VersionRequest) -> None:
         match request.what:
             case "compare":
                 assert request.other is not None
@@ -408,7 +449,7 @@ class Keys(Controller):
         old, new = sorted((chosen, other), key=lambda version: version.version)
         found = await self.bridge.files.compare(key, old, new)
         if isinstance(found, str):
-            self.say(f"Not compared: {found}", Level.ERROR)
+            self.say(f"Cannot compare the versions: {found}", Level.ERROR)
             return
         title = f"{key}: {fmt.when(old.stored_ms / 1000)} and {fmt.when(new.stored_ms / 1000)}"
         dialog = TextDialog(title, comparison_lines(found, self.glyphs.into), self.glyphs)
@@ -418,8 +459,8 @@ class Keys(Controller):
         text = [
             f"{fmt.clip_middle(fmt.printable(key), 66, self.glyphs.ellipsis)}",
             "",
-            f"The version of {fmt.when(version.stored_ms / 1000)} ({fmt.size(version.size)}) becomes the "
-            "current one, as a new version. What it replaces stays in the history.",
+            f"The version of {fmt.when(version.stored_ms / 1000)} ({fmt.size(version.size)}) is copied to a new "
+            "current version. The version that it replaces stays in the history.",
         ]
         restore = ("R", "Restore it", lambda: self.run(self.bridge.files.restore(key, version.version), "restore"))
         self.confirm("Restore this version?", text, restore)
@@ -445,7 +486,7 @@ class Keys(Controller):
             self.say(self.bridge.steps.changing, Level.WARNING)
         elif step is None:
             self.say("There is nothing to redo.", Level.WARNING)
-        elif step.only_made:  # so this removes keys
+        elif step.only_made:  # repeating this step removes keys, so ask first
             self.ask_remove([key for key in step.keys if not is_folder_key(key)], again=step)
         else:
             self.run(self.bridge.steps.redo(step), "redo")

@@ -1,4 +1,4 @@
-"""How many copies files want: as many as the setting says, unless a folder above them has a number of its own."""
+"""The target number of copies of each file: the cluster's setting, unless the file or a folder above overrides it."""
 
 from __future__ import annotations
 
@@ -12,29 +12,33 @@ from dfs_tui.files.key_table import KeyTable
 
 
 class WantedCopies(msgspec.Struct, frozen=True):
-    """`usual`: the setting. `chosen`: by folder or key, without a slash at the end; the nearest one counts."""
+    """The target number of copies for any key or folder.
+
+    `usual` is the cluster-wide setting. `chosen` maps folders and keys (without a trailing slash) to their overrides.
+    The override nearest to a key applies.
+    """
 
     usual: int = 3
     chosen: Mapping[str, int] = {}
 
     def source(self, path: str) -> str:
-        """The nearest folder that has a number, or the key itself; empty: the setting counts."""
+        """Return the key or folder whose override applies to `path`, or "" if the cluster-wide setting applies."""
         path = path.rstrip("/") if self.chosen else ""
         while path and path not in self.chosen:
             path = path.rpartition("/")[0]
         return path
 
     def of(self, path: str) -> int:
-        """The number for a key or a folder."""
+        """Return the target number of copies of a key or folder."""
         return self.chosen.get(self.source(path), self.usual)
 
     def reason(self, path: str) -> str:
-        """Where the number of a key or a folder comes from."""
+        """Return a short phrase for the user that explains where the target number of copies of `path` comes from."""
         source = self.source(path)
-        return "as the setting says" if not source else "chosen here" if source == path.rstrip("/") else f"as {source}/"
+        return "cluster setting" if not source else "set here" if source == path.rstrip("/") else f"from {source}/"
 
     def borders(self, entries: KeyTable) -> list[int]:
-        """The positions in the list of keys where another number may begin, in order."""
+        """Return the sorted positions in `entries` at which the target number of copies may change."""
         found = set[int]()
         for path in self.chosen:
             below, at = entries.below(f"{path}/"), entries.place(path)
@@ -42,7 +46,10 @@ class WantedCopies(msgspec.Struct, frozen=True):
         return sorted(found)
 
     def parts(self, entries: KeyTable, keys: range, borders: list[int]) -> Iterator[tuple[range, int]]:
-        """Neighbouring keys with the number that all of them want. `borders`: as the function above returns them."""
+        """Split the positions `keys` into runs with the same target number of copies, and yield each run and number.
+
+        `borders` is the result of the `borders` method for the same `entries`.
+        """
         inside = borders[bisect_right(borders, keys.start) : bisect_left(borders, keys.stop)]
         for start, end in pairwise((keys.start, *inside, keys.stop)):
             if start < end:

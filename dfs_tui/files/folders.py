@@ -1,4 +1,4 @@
-"""The keys of one folder at a time, with totals of the folders in it."""
+"""The folder listing of the Keys view: the files and subfolders of one folder, with totals for each subfolder."""
 
 from __future__ import annotations
 
@@ -13,14 +13,15 @@ from dfs_tui.widgets import charts
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
-PARENT = ".."  # the id of the row that leads to the folder above; no key has this name
+PARENT = ".."  # row id of the link to the parent folder; no key has this name
 FOLDER_SORTS = ("key", "size", "keys", "copies", "age")
 
 
 class Totals(NamedTuple):
-    """All keys below a folder, or a single key.
+    """Aggregate figures for all keys below a folder, or for a single key.
 
-    `copies` are of the key that lacks most of the ones it wants, `wanted`. `stored_s`: the newest.
+    `copies` and `wanted` are the actual and the target number of copies of the most under-replicated key. `stored_s` is
+    the time at which the newest key was stored.
     """
 
     keys: int = 0
@@ -30,8 +31,10 @@ class Totals(NamedTuple):
     wanted: int = 3
 
 
-MANY, REST = 1_000, 9.0  # after adding up so many keys, rest this many times as long as that took
-_VALUES: dict[str, tuple[bool, Callable[[Totals], float]]] = {  # as in `files.state`: do large values come first?
+# After totalling more than THROTTLE_KEYS keys, wait THROTTLE_FACTOR times as long as that took before doing it again.
+THROTTLE_KEYS, THROTTLE_FACTOR = 1_000, 9.0
+# For each column: whether it sorts in descending order by default, and its sort key.
+_VALUES: dict[str, tuple[bool, Callable[[Totals], float]]] = {
     "size": (True, lambda totals: totals.size_bytes),
     "keys": (True, lambda totals: totals.keys),
     "copies": (False, lambda totals: totals.copies),
@@ -40,53 +43,57 @@ _VALUES: dict[str, tuple[bool, Callable[[Totals], float]]] = {  # as in `files.s
 
 
 def folders_first(rows: Iterable[str]) -> list[str]:
-    """The same order, but folders before files, as file managers list names."""
+    """Return `rows` with folders before files, as in a file manager. The order is otherwise unchanged."""
     return sorted(rows, key=lambda row: not row.endswith("/"))
 
 
 class FolderList:
-    """What the key list shows of one folder. `flat`: all keys in one list instead.
+    """The rows and totals that the Keys view shows for the open folder.
 
-    The id of a folder's row is its path with a slash at the end, which no key has. `rows` adds up the keys again only
-    after a change. If there are many keys and changes, it then rests, and meanwhile returns the last rows.
+    If `flat` is set, the view shows all keys in one list instead. The row id of a subfolder is its path with a trailing
+    slash, which no key has. `rows` recomputes the totals only after a change. In a large folder that keeps changing, it
+    throttles the recomputation and returns the previous rows in the meantime.
     """
 
     def __init__(self) -> None:
         self.flat = False
-        self.path = ""  # of the open folder, with a slash at the end; empty: the top
+        self.path = ""  # the open folder, with a trailing slash; "" for the top level
         self.order = Order()
         self.wanted = WantedCopies()
-        self.totals: dict[str, Totals] = {}  # of each row
-        self.all = Totals()  # of the open folder
+        self.totals: dict[str, Totals] = {}  # by row id
+        self.all = Totals()  # totals of the whole open folder
         self.largest = 0  # size of the largest row
         self._rows: list[str] = []
-        self._made_for: tuple[object, ...] = ()
-        self._changes = -1  # of the keys, when they were added up last
-        self._rests_until = 0.0
+        self._cache_key: tuple[object, ...] = ()
+        self._changes = -1  # `KeyIndex.changes` when the totals were last computed
+        self._throttled_until = 0.0
 
     def shown(self, index: KeyIndex) -> bool:
-        """Is one folder shown? A filter searches in all of them."""
+        """Return whether the view shows a single folder. It does not in flat mode or while a filter is active."""
         return not self.flat and not index.filter
 
     def rows(self, index: KeyIndex) -> Sequence[str]:
-        """The files and folders in the open folder. If it has disappeared, the nearest one above it is opened."""
-        same = (id(index), index.loading, self.path, self.order, self.wanted) == self._made_for
+        """Return the row ids of the files and subfolders in the open folder.
+
+        If the folder no longer has any keys, its nearest non-empty ancestor is opened instead.
+        """
+        same = (id(index), index.loading, self.path, self.order, self.wanted) == self._cache_key
         began = time.monotonic()
-        if same and (index.changes == self._changes or began < self._rests_until):
+        if same and (index.changes == self._changes or began < self._throttled_until):
             return self._rows
-        while not (here := index.entries.below(self.path)) and self.path and not index.loading:
+        while not (positions := index.entries.below(self.path)) and self.path and not index.loading:
             self.path = parent_of(self.path)
-        self._add_up(here, index.entries)
-        self._made_for = (id(index), index.loading, self.path, self.order, self.wanted)
+        self._compute_totals(positions, index.entries)
+        self._cache_key = (id(index), index.loading, self.path, self.order, self.wanted)
         self._changes = index.changes
         ended = time.monotonic()
-        self._rests_until = ended + REST * (ended - began) if len(here) > MANY else 0.0
+        self._throttled_until = ended + THROTTLE_FACTOR * (ended - began) if len(positions) > THROTTLE_KEYS else 0.0
         return self._rows
 
-    def _add_up(self, here: range, entries: KeyTable) -> None:
+    def _compute_totals(self, positions: range, entries: KeyTable) -> None:
         self.totals = {}
-        at, borders = here.start, self.wanted.borders(entries)
-        while at < here.stop:
+        at, borders = positions.start, self.wanted.borders(entries)
+        while at < positions.stop:
             name = entries.name(at)
             row = name[: name.find("/", len(self.path)) + 1] or name
             found = entries.below(row) if row.endswith("/") else range(at, at + 1)
@@ -97,7 +104,7 @@ class FolderList:
             self.totals[row] = Totals(len(found), sum(sizes), copies, max(times) / 1000, wanted)
             at = found.stop
         every = [totals.size_bytes for totals in self.totals.values()]
-        self.all, self.largest = Totals(len(here), sum(every)), max(every, default=0)
+        self.all, self.largest = Totals(len(positions), sum(every)), max(every, default=0)
         self._rows = [*([PARENT] if self.path else []), *self._sorted()]
 
     def _sorted(self) -> list[str]:
@@ -108,11 +115,11 @@ class FolderList:
         return sorted(rows, key=lambda row: value(self.totals[row]), reverse=descending != self.order.reverse)
 
 
-_SHARE = 10
+_BAR_CELLS = 10
 FOLDER_COLUMNS = (
     Column("key", "NAME", 20, flex=1),
     Column("size", "SIZE", 9, align="right"),
-    Column("share", "", _SHARE, priority=4),
+    Column("share", "", _BAR_CELLS, priority=4),
     Column("keys", "KEYS", 7, align="right", priority=3),
     Column("copies", "COPIES", 7, priority=1),
     Column("age", "AGE", 6, align="right", priority=2),
@@ -120,7 +127,9 @@ FOLDER_COLUMNS = (
 
 
 def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
-    """A file or folder in the open folder. The bar compares its size with the largest one."""
+    """Return the cells of a file or subfolder in the open folder. The bar shows its size relative to the largest
+    row.
+    """
     if row == PARENT:
         return {"key": cell("../", "dim")}
     totals = folders.totals[row]
@@ -133,7 +142,7 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
         "key": cell(f"{shown}/", quiet or "strong") if is_folder else cell(shown, quiet),
         "=key": cell(fmt.printable(row)),
         "size": cell(fmt.size(totals.size_bytes), quiet),
-        "share": charts.bar(totals.size_bytes / max(folders.largest, 1), _SHARE, glyphs, quiet or "accent"),
+        "share": charts.bar(totals.size_bytes / max(folders.largest, 1), _BAR_CELLS, glyphs, quiet or "accent"),
         "keys": cell(fmt.count(totals.keys) if is_folder else "", "dim"),
         "copies": copies if stale else charts.copies(totals.copies, totals.wanted, glyphs),
         "age": cell(fmt.age(wall_s - totals.stored_s), "dim"),
@@ -143,13 +152,13 @@ def folder_cells(row: str, folders: FolderList, wall_s: float, glyphs: Glyphs, *
 def folder_detail(
     row: str, folders: FolderList, wall_s: float, width: int, glyphs: Glyphs, *, changeable: bool = True
 ) -> list[Cell]:
-    """What is known about a folder in the list."""
+    """Return the lines of the detail box for the folder `row`: its number of keys, size, newest file and copies."""
     totals = folders.totals[row]
     share = fmt.percent(totals.size_bytes, folders.all.size_bytes, ended=totals.keys == folders.all.keys)
-    where = f"of {fmt.printable(folders.path)}" if folders.path else "of everything"
+    where = f"of {fmt.printable(folders.path)}" if folders.path else "of all data"
     copies: Cell = (("copies  ", "dim"), *charts.copies(totals.copies, totals.wanted, glyphs), ("  at least", "dim"))
     reason = fmt.clip_middle(fmt.printable(folders.wanted.reason(row)), max(width - 12, 12), glyphs.ellipsis)
-    changes: Cell = (("N", "accent"), (" changes how many copies it has", "dim"))
+    changes: Cell = (("N", "accent"), (" changes its number of copies", "dim"))
     return [
         cell(fmt.clip_middle(fmt.printable(row), width, glyphs.ellipsis), "strong"),
         (),
@@ -157,7 +166,7 @@ def folder_detail(
         (("size    ", "dim"), (fmt.size(totals.size_bytes), ""), (f"  {share} {where}", "dim")),
         (("newest  ", "dim"), (fmt.when(totals.stored_s), "")),
         *([copies] if totals.copies >= 0 else []),
-        (("wanted  ", "dim"), (str(folders.wanted.of(row)), ""), (f"  {reason}", "dim")),
+        (("target  ", "dim"), (str(folders.wanted.of(row)), ""), (f"  {reason}", "dim")),
         (),
         (("enter", "accent"), (" opens it, ", "dim"), ("r", "accent"), (" retrieves all of it", "dim")),
         *([changes] if changeable else []),

@@ -1,7 +1,8 @@
-"""All keys of a cluster, in the order of their names and in little memory.
+"""A memory-efficient table of all keys of a cluster, sorted by name.
 
-As Python objects, a hundred thousand entries take 50 MB, although a screen shows a few dozen. Here each key takes some
-seventy bytes: neighbouring names share one text, and numbers are in arrays. An entry is made when somebody asks for it.
+As Python objects, a hundred thousand entries take 50 MB, although the screen shows only a few dozen. Here each key
+takes about 70 bytes: keys are grouped into pages, the names of a page share one string, and the numbers are stored in
+arrays. A `KeyEntry` is created only on access.
 """
 
 from __future__ import annotations
@@ -17,14 +18,14 @@ from typing import overload
 from dfs_core.client import KeyEntry
 from dfs_tui.widgets.filter import plain
 
-PAGE_KEYS = 256  # a changed page is written again, and a page that is asked for a name is split into names
-NUMBERS = ("version", "size", "stored_ms", "copies", "mode")  # what lists show of an entry
-_MOST = (1 << 63) - 1  # that an array can hold; no node reports larger numbers, except to do harm
+PAGE_KEYS = 256  # kept small: changing a name rebuilds the page's string, and a lookup splits it into names
+NUMBERS = ("version", "size", "stored_ms", "copies", "mode")  # the numeric fields of an entry that lists show
+_INT64_MAX = (1 << 63) - 1  # the largest value that fits an array; only a malicious node reports larger ones
 _NAME, _WRITER = attrgetter("key"), attrgetter("stored_by")
 
 
 class _Page:
-    """Up to 2 * PAGE_KEYS neighbouring keys: their names, which contain no NUL, and a column for each number."""
+    """Up to 2 * PAGE_KEYS consecutive keys: their names joined by NUL characters, and an array per numeric field."""
 
     __slots__ = ("numbers", "text", "writers")
 
@@ -35,7 +36,7 @@ class _Page:
         return len(self.writers)
 
     def part(self, names: Sequence[str], start: int, end: int) -> _Page:
-        """A page with only these of the keys."""
+        """Return a new page with the keys from `start` to `end`. `names` is the list of all names in this page."""
         numbers = {name: column[start:end] for name, column in self.numbers.items()}
         return _Page("\0".join(names[start:end]), numbers, self.writers[start:end])
 
@@ -49,22 +50,26 @@ def _column(values: list[int]) -> array[int]:
     try:
         return array("q", values)
     except OverflowError:
-        return array("q", [min(value, _MOST) for value in values])
+        return array("q", [min(value, _INT64_MAX) for value in values])
 
 
 class KeyTable(MutableMapping[str, KeyEntry]):
-    """Entries by key. Fields that no list shows are 0 or empty. Positions change when keys come or go."""
+    """A sorted mapping from keys to entries that also supports access by position.
+
+    Only the fields that lists show are stored; the others are 0 or empty in returned entries. Adding or removing a key
+    shifts the positions of the keys after it.
+    """
 
     def __init__(self) -> None:
         self._pages: list[_Page] = []
         self._firsts: list[str] = []  # the first name of each page
-        self._starts: list[int] = []  # the position of each page, and the end; empty: not known since a change
-        self._open: tuple[_Page | None, list[str]] = (None, [])  # the page that was asked last, and its names
+        self._starts: list[int] = []  # the start position of each page, then the end; empty if it needs recomputing
+        self._cached_page: tuple[_Page | None, list[str]] = (None, [])  # the page accessed last, split into names
 
     # -- by key
 
     def __len__(self) -> int:
-        return self._places[-1]
+        return self._page_starts[-1]
 
     def __iter__(self) -> Iterator[str]:
         return chain.from_iterable(page.text.split("\0") for page in self._pages)
@@ -85,15 +90,15 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         page, names = self._pages[number], self._names(number)
         if at >= 0:
             for name, column in page.numbers.items():
-                column[at] = min(getattr(entry, name), _MOST)
+                column[at] = min(getattr(entry, name), _INT64_MAX)
             page.writers[at] = sys.intern(entry.stored_by)
             return
         at = bisect_left(names, key)
         names.insert(at, key)
         for name, column in page.numbers.items():
-            column.insert(at, min(getattr(entry, name), _MOST))
+            column.insert(at, min(getattr(entry, name), _INT64_MAX))
         page.writers.insert(at, sys.intern(entry.stored_by))
-        self._renamed(number)
+        self._write_back_names(number)
         if len(names) > 2 * PAGE_KEYS:
             self._pages[number : number + 1] = [
                 page.part(names, 0, PAGE_KEYS),
@@ -110,17 +115,21 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         for column in page.numbers.values():
             del column[at]
         if names:
-            self._renamed(number)
+            self._write_back_names(number)
         else:
             del self._pages[number], self._firsts[number]
             self._starts = []
 
-    def values(self) -> Iterator[KeyEntry]:  # type: ignore[override]  # nobody compares or counts them
-        """All entries, made one after the other."""
+    def values(self) -> Iterator[KeyEntry]:  # type: ignore[override] # callers only iterate
+        """Return an iterator over all entries in key order. Each entry is created lazily."""
         return (self._entry(number, at) for number, page in enumerate(self._pages) for at in range(len(page)))
 
     def add(self, entries: Sequence[KeyEntry]) -> bool:
-        """Add entries at once. False, and nothing is done: they are not in order, or there are keys between them."""
+        """Insert a sorted run of new entries in bulk, and return True.
+
+        Returns False and changes nothing if the keys are not strictly ascending, if one contains NUL, or if the table
+        already has a key within their range.
+        """
         names = list(map(_NAME, entries))
         if sorted(set(names)) != names or "\0" in "".join(names):
             return False
@@ -134,7 +143,7 @@ class KeyTable(MutableMapping[str, KeyEntry]):
             cut = bisect_left(known, names[0])
             if cut < len(known) and known[cut] <= names[-1]:
                 return False
-            if cut < len(known):  # they belong into this page
+            if cut < len(known):  # the new keys fall inside this page, so split it
                 page = self._pages[place - 1]
                 self._pages[place - 1 : place] = [page.part(known, 0, cut), page.part(known, cut, len(known))]
                 self._firsts.insert(place, known[cut])
@@ -147,34 +156,34 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     # -- by position
 
     def place(self, name: str) -> int:
-        """The position of the first key that is not before this name."""
+        """Return the position of the first key that is greater than or equal to `name`."""
         number = max(bisect_right(self._firsts, name) - 1, 0)
-        return self._places[number] + bisect_left(self._names(number), name) if self._pages else 0
+        return self._page_starts[number] + bisect_left(self._names(number), name) if self._pages else 0
 
     def below(self, folder: str) -> range:
-        """The positions of the keys in a folder, which ends with a slash, and below it; all if it is empty."""
+        """Return the positions of all keys below `folder`, which ends in a slash, or of all keys if `folder` is ""."""
         # "0" is the character after "/"
         return range(self.place(folder), self.place(folder[:-1] + "0")) if folder else range(len(self))
 
     def name(self, position: int) -> str:
-        """The key at this position."""
-        number = bisect_right(self._places, position) - 1
-        return self._names(number)[position - self._places[number]]
+        """Return the key at `position`."""
+        number = bisect_right(self._page_starts, position) - 1
+        return self._names(number)[position - self._page_starts[number]]
 
     def names(self, positions: range) -> list[str]:
-        """The keys at neighbouring positions."""
+        """Return the keys in a range of positions."""
         return [name for page, start, end in self._parts(positions) for name in page.text.split("\0")[start:end]]
 
     def column(self, name: str, positions: range | None = None) -> Iterator[int]:
-        """One number of the keys at neighbouring positions, or of all."""
+        """Iterate over the numeric field `name` of the keys in a range of positions, or of all keys by default."""
         if positions is None:
             return chain.from_iterable(page.numbers[name] for page in self._pages)
         return chain.from_iterable(page.numbers[name][start:end] for page, start, end in self._parts(positions))
 
     def search(self, words: Sequence[str]) -> Sequence[int]:
-        """The positions of all keys with these words in their names. Words are as `plain` returns them."""
+        """Return the positions of the keys that contain all of `words`, which must be normalised with `plain`."""
         found = array("I")
-        for start, page in zip(self._places, self._pages, strict=False):
+        for start, page in zip(self._page_starts, self._pages, strict=False):
             text = plain(page.text)
             if all(word in text for word in words):
                 names = text.split("\0")
@@ -187,26 +196,29 @@ class KeyTable(MutableMapping[str, KeyEntry]):
     # -- pages
 
     @property
-    def _places(self) -> list[int]:
+    def _page_starts(self) -> list[int]:
         if not self._starts:
             self._starts = list(accumulate(map(len, self._pages), initial=0))
         return self._starts
 
     def _parts(self, positions: range) -> Iterator[tuple[_Page, int, int]]:
-        """The pages with these positions, and where in them they begin and end."""
-        number = bisect_right(self._places, positions.start) - 1
-        while number < len(self._pages) and (start := self._places[number]) < positions.stop:
+        """Yield each page that overlaps `positions`, with the start and end of the range relative to that page."""
+        number = bisect_right(self._page_starts, positions.start) - 1
+        while number < len(self._pages) and (start := self._page_starts[number]) < positions.stop:
             yield self._pages[number], max(positions.start - start, 0), positions.stop - start
             number += 1
 
     def _names(self, number: int) -> list[str]:
         page = self._pages[number]
-        if self._open[0] is not page:
-            self._open = page, page.text.split("\0")
-        return self._open[1]
+        if self._cached_page[0] is not page:
+            self._cached_page = page, page.text.split("\0")
+        return self._cached_page[1]
 
     def _find(self, key: str) -> tuple[int, int]:
-        """The page where a key is or would be (-1: there is none), and the place in it (-1: it is not there)."""
+        """Return the number of the page where `key` is or belongs, and the key's index in that page.
+
+        The index is -1 if the key is absent. Both are -1 if the table is empty.
+        """
         number = max(bisect_right(self._firsts, key) - 1, 0)
         if not self._pages:
             return -1, -1
@@ -214,9 +226,9 @@ class KeyTable(MutableMapping[str, KeyEntry]):
         at = bisect_left(names, key)
         return number, at if at < len(names) and names[at] == key else -1
 
-    def _renamed(self, number: int) -> None:
-        """The names of the open page have changed."""
-        names = self._open[1]
+    def _write_back_names(self, number: int) -> None:
+        """Write the cached list of names back to page `number` after a name was inserted or deleted."""
+        names = self._cached_page[1]
         self._pages[number].text, self._firsts[number] = "\0".join(names), names[0]
         self._starts = []
 
@@ -228,7 +240,10 @@ class KeyTable(MutableMapping[str, KeyEntry]):
 
 
 class Rows(Sequence[str]):
-    """Some keys of a table in some order. They are looked up, so they are valid until keys come or go."""
+    """A lazy sequence of the keys at the given positions of a `KeyTable`.
+
+    It is valid only until a key is added to or removed from the table, because that shifts the positions.
+    """
 
     def __init__(self, table: KeyTable, positions: Sequence[int]) -> None:
         self._table, self._positions = table, positions
@@ -253,7 +268,7 @@ class Rows(Sequence[str]):
         return isinstance(name, str) and name in self._table and self._table.place(name) in self._positions
 
     def index(self, name: str, start: int = 0, stop: int = sys.maxsize) -> int:
-        """ValueError: it is not among them."""
+        """Return the index of the key `name`. Raises ValueError if it is not in this sequence."""
         if name not in self._table:
             raise ValueError(name)
         return self._positions[start:stop].index(self._table.place(name)) + start

@@ -1,4 +1,4 @@
-"""Moving through the folders of Keys, and back to earlier moments."""
+"""Navigation in the Keys view: between folders, to an earlier point in time, and to the list of deleted keys."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from dfs_tui.widgets.confirm_dialogs import ask_moment
 
 
 class Folders(Controller):
-    """Opens and leaves folders, and changes between one folder and the list of all keys."""
+    """The controller that opens and leaves folders in the Keys view, and switches to flat, past or deleted listings."""
 
     def _select(self, row: str) -> None:
-        """Draw the new rows, and put the cursor on one of them."""
+        """Redraw the key list and put the cursor on `row`."""
         self.app.draw()
         if self.app.keys.pane.table.select(row):
             self.app.draw()
         self.app.keys.inspect_soon()
 
     def open(self, folder: str) -> None:
-        """Show what is in this folder."""
+        """Show the contents of `folder`, with the cursor on its first entry."""
         folders = self.bridge.folders
         self.app.sides.follow_store(folders.path, folder)
         folders.path = folder
@@ -29,47 +29,47 @@ class Folders(Controller):
 
     @property
     def here(self) -> str:
-        """The folder that is open on screen, with a slash at the end; empty: the top, or none."""
+        """The folder on screen, with a trailing slash; "" at the top level or if no folder listing is on screen."""
         is_open = self.app.view_name == "keys" and self.bridge.folders.shown(self.bridge.listed)
         return self.bridge.folders.path if is_open else ""
 
     def leave(self) -> bool:
-        """Go to the folder above. False: there is none."""
+        """Go to the parent folder. Returns False if the view is at the top level or does not show a single folder."""
         folders = self.bridge.folders
-        left = folders.path
-        if not left or not folders.shown(self.bridge.listed):
+        previous = folders.path
+        if not previous or not folders.shown(self.bridge.listed):
             return False
-        folders.path = parent_of(left)
-        self.app.sides.follow_store(left, folders.path)
-        self._select(left)
+        folders.path = parent_of(previous)
+        self.app.sides.follow_store(previous, folders.path)
+        self._select(previous)
         return True
 
     def show(self, key: str) -> None:
-        """Put the cursor on a key, in its folder unless all keys are in one list."""
+        """Put the cursor on `key`. If the view shows one folder at a time, first open the key's folder."""
         if self.bridge.folders.shown(self.bridge.listed):
             self.bridge.folders.path = parent_of(key)
         self._select(key)
 
-    # -- the past
+    # -- past and deleted keys
 
     def do_moment(self) -> None:
         dialog = ask_moment(local_fs.read_moment, self.bridge.wall(), self.glyphs)
         self.ask(dialog, self.look_back)
 
     def look_back(self, at_s: float) -> None:
-        """Show the keys as they were at a moment (seconds since 1970)."""
-        self._show_past(Past(at_s, KeyIndex(), left=self._left))
+        """Show the keys as they were at the Unix time `at_s`."""
+        self._show_past(Past(at_s, KeyIndex(), left=self._return_folder))
 
     def do_trash(self) -> None:
-        """Show what was deleted; again: the current keys."""
+        """Toggle between the list of deleted keys and the current keys."""
         if self.bridge.past is not None and self.bridge.past.deleted:
             self.return_to_now()
         else:
-            self._show_past(Past(self.bridge.wall(), KeyIndex(), deleted=True, left=self._left))
+            self._show_past(Past(self.bridge.wall(), KeyIndex(), deleted=True, left=self._return_folder))
 
     @property
-    def _left(self) -> str:
-        """The folder to open again when the current keys are shown."""
+    def _return_folder(self) -> str:
+        """The folder to reopen when the view returns from past or deleted keys to the current ones."""
         past = self.bridge.past
         return self.bridge.folders.path if past is None else past.left
 
@@ -83,16 +83,16 @@ class Folders(Controller):
 
     async def _read_past(self, past: Past) -> None:
         bridge = self.bridge
-        trouble = await bridge.files.fill_past(past)
-        if bridge.past is past and trouble:
+        error = await bridge.files.fill_past(past)
+        if bridge.past is past and error:
             bridge.past = None
-            what = "deleted keys" if past.deleted else "keys of that moment"
-            self.say(f"The {what} are not known: {trouble}", Level.ERROR)
+            what = "deleted keys" if past.deleted else "keys as of that time"
+            self.say(f"Cannot list the {what}: {error}", Level.ERROR)
         elif bridge.past is past:
             self._select(self.app.keys.pane.table.cursor_id)
 
     def return_to_now(self) -> bool:
-        """Show the current keys. False: they are shown."""
+        """Return from past or deleted keys to the current ones. Returns False if they are already shown."""
         if self.bridge.past is None:
             return False
         self.bridge.folders.path, self.bridge.past = self.bridge.past.left, None
@@ -105,10 +105,10 @@ class Folders(Controller):
         if self.leave():
             return
         flat = not self.bridge.folders.shown(self.bridge.listed)
-        self.say("This is a list of keys from all folders." if flat else "This is the top.", Level.WARNING)
+        self.say("This list shows the keys of all folders." if flat else "This is the top level.", Level.WARNING)
 
     def do_folders(self) -> None:
-        """Change between one folder and the list of all keys. The cursor stays on its key."""
+        """Toggle between the folder listing and the flat list of all keys, keeping the cursor on its key."""
         folders, index = self.bridge.folders, self.bridge.listed
         if index.filter:
             self.say("A filter searches in all folders; esc removes it.", Level.WARNING)

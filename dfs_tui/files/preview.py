@@ -1,8 +1,8 @@
-"""What a stored file looks like: text with colours, a picture, the contents of an archive, or its bytes.
+"""Render the preview of a file: highlighted text, an image, the listing of an archive, or a hex dump.
 
-A file is read in pieces, as far as it is needed: `look` raises `Missing` for a piece that is not here, and is called
-again after `Pieces.add`. So the small picture in a photograph, the names in a large archive or the beginning of a long
-log cost a few pieces, however large the file is.
+The file is read in pieces, and only as far as needed: `render_preview` raises `PieceMissing` for a piece that is not
+loaded yet, and the caller loads it with `PartialFile.add` and tries again. So the thumbnail of a photograph, the
+listing of a large archive or the start of a long log costs only a few pieces, however large the file is.
 """
 
 from __future__ import annotations
@@ -28,24 +28,24 @@ if TYPE_CHECKING:
     from PIL.Image import Image
 
 PIECE_BYTES = 64 << 10
-AHEAD_BYTES = 1 << 20  # a node reports larger parts as transfers
-TEXT_BYTES = 256 << 10  # of a text, at first; more on request
-COLOURED_BYTES = 128 << 10  # colouring takes about a second for each megabyte
-NAMED_MAX = 1000  # entries of an archive
+READ_AHEAD_BYTES = 1 << 20  # maximum read-ahead; a node would report a larger read as a transfer
+TEXT_BYTES = 256 << 10  # how much of a text is shown at first; the user can ask for more
+COLOURED_BYTES = 128 << 10  # longer texts are not highlighted, because that takes about a second per megabyte
+ARCHIVE_ENTRIES_MAX = 1000  # the most archive entries to list
 _PIXELS_MAX = 120_000_000
-_PICTURES = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF", "ICO", "PPM", "AVIF")
-_TOO_LARGE = (cell("It is too large to be shown here.", "dim"),)
-# What Pillow's decoders raise for damaged pictures.
-_DAMAGED = (
+_IMAGE_FORMATS = ("JPEG", "PNG", "GIF", "WEBP", "BMP", "TIFF", "ICO", "PPM", "AVIF")
+_TOO_LARGE = (cell("This file is too large to preview.", "dim"),)
+# The exceptions that Pillow's decoders raise for damaged images.
+_DECODE_ERRORS = (
     *(ArithmeticError, EOFError, LookupError, OSError, RuntimeError, SyntaxError, TypeError, ValueError),
     *(struct.error, zlib.error),
 )
 _HEX_BYTES = 4096
-_HEX_WIDTH = 74  # columns that 16 bytes need
+_HEX_WIDTH = 74  # columns needed to show 16 bytes per line
 
 
 class Missing(Exception):
-    """A piece of the file is needed: the bytes from `start` to `end`."""
+    """Raised when the preview needs bytes that are not loaded yet: those from `start` to `end`."""
 
     def __init__(self, start: int, end: int) -> None:
         super().__init__(start, end)
@@ -53,29 +53,29 @@ class Missing(Exception):
 
 
 class TooMuch(OSError):
-    """More of the file would have to be read than is allowed."""
+    """Raised when a read would load more of the file than the preview's size limit allows."""
 
 
 class Pieces(io.RawIOBase):
-    """A file of which only some pieces are here, and at most `bytes_max` will be."""
+    """A read-only file object of which only some pieces are loaded, at most `bytes_max` bytes in total."""
 
     def __init__(self, size: int, bytes_max: int) -> None:
         self.size = size
-        self._known, self._bytes_max = 0, bytes_max
-        self._next = 0  # where the piece that came last ends
+        self._loaded_bytes, self._bytes_max = 0, bytes_max
+        self._next = 0  # end offset of the piece that was added last
         self._pieces: dict[int, bytes] = {}
         self._at = 0
 
     def add(self, start: int, data: bytes) -> None:
-        """Add the bytes that `Missing` asked for."""
+        """Add the bytes at offset `start` that a `PieceMissing` exception requested."""
         for at in range(0, len(data), PIECE_BYTES):
             self._pieces[(start + at) // PIECE_BYTES] = data[at : at + PIECE_BYTES]
-        self._known += len(data)
+        self._loaded_bytes += len(data)
         self._next = start + len(data)
 
     @property
     def whole(self) -> bool:
-        """May all of it be read?"""
+        """Whether the whole file fits within the limit on loaded bytes."""
         return self.size <= self._bytes_max
 
     def readable(self) -> bool:
@@ -90,7 +90,7 @@ class Pieces(io.RawIOBase):
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
         at = offset + {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self.size}[whence]
         if at < 0:
-            raise OSError("before the start of the file")
+            raise OSError("cannot seek before the start of the file")
         self._at = at
         return at
 
@@ -101,18 +101,21 @@ class Pieces(io.RawIOBase):
         return len(data)
 
     def peek(self, start: int, end: int) -> bytes:
-        """The bytes from `start` to `end`. Missing, or TooMuch: some are not here."""
+        """Return the bytes from `start` to `end` without changing the file position.
+
+        Raises PieceMissing if some are not loaded yet, or ReadLimitExceeded if loading them would exceed the limit.
+        """
         if start >= end:
             return b""
         first, last = start // PIECE_BYTES, (end - 1) // PIECE_BYTES
         lacking = [number for number in range(first, last + 1) if number not in self._pieces]
         if lacking:
             begin, close = lacking[0] * PIECE_BYTES, (lacking[-1] + 1) * PIECE_BYTES
-            if begin == self._next:  # it is read from the start to the end, so ask for as much as is here
-                ahead = min(self._known, self._bytes_max - self._known, AHEAD_BYTES)
+            if begin == self._next:  # a sequential read: read ahead by as much as is already loaded
+                ahead = min(self._loaded_bytes, self._bytes_max - self._loaded_bytes, READ_AHEAD_BYTES)
                 close = max(close, begin + ahead // PIECE_BYTES * PIECE_BYTES)
             missing = Missing(begin, min(close, self.size))
-            if self._known + missing.end - missing.start > self._bytes_max:
+            if self._loaded_bytes + missing.end - missing.start > self._bytes_max:
                 raise TooMuch
             raise missing
         data = b"".join(self._pieces[number] for number in range(first, last + 1))
@@ -120,7 +123,11 @@ class Pieces(io.RawIOBase):
 
 
 class FilePreview(msgspec.Struct, frozen=True):
-    """`more`: a longer part can be shown; `cut`: also the other end. `picture`: the lines are one."""
+    """The rendered preview of a file.
+
+    `what` is a short description, such as "12 lines". `more` is true if the file has more content than `lines` shows,
+    `cut` if its other end can be shown instead, and `picture` if `lines` form an image.
+    """
 
     what: str
     lines: Sequence[Cell]
@@ -130,38 +137,44 @@ class FilePreview(msgspec.Struct, frozen=True):
 
 
 def look(name: str, file: Pieces, width: int, height: int, *, text_bytes: int = TEXT_BYTES) -> FilePreview:
-    """What the file called `name` looks like in a window of `width` × `height` cells. Blocks.
+    """Render a preview of the file called `name` for a window of `width` × `height` cells. May block for a while.
 
-    `text_bytes`: how much of a text is shown; if negative, of its end. With less than TEXT_BYTES, a photograph may be
-    blurred if less of it is read then. Missing: a piece of the file is needed.
+    `text_bytes` is how much of a text to show: from its start or, if negative, from its end. If it is below TEXT_BYTES,
+    a photograph may be shown as its blurry thumbnail to save reading.
+
+    Raises PieceMissing if a piece of the file must be loaded first.
     """
     if not file.size:
         return FilePreview("empty", ())
     start = file.peek(0, min(file.size, PIECE_BYTES))
     return (
-        _picture(file, start, width, height, sharp=abs(text_bytes) >= TEXT_BYTES)
-        or _archive(file, start)
-        or _compressed(name, file, start, text_bytes)
-        or _text(name, file, start, text_bytes)
+        _render_image(file, start, width, height, sharp=abs(text_bytes) >= TEXT_BYTES)
+        or _render_archive(file, start)
+        or _render_gzip(name, file, start, text_bytes)
+        or _render_text(name, file, start, text_bytes)
         or FilePreview(
             f"{fmt.size(file.size)} of data",
-            tuple(_hexadecimal(start[:_HEX_BYTES], 16 if width > _HEX_WIDTH else 8)),
+            tuple(_hex_dump(start[:_HEX_BYTES], 16 if width > _HEX_WIDTH else 8)),
             file.size > _HEX_BYTES,
         )
     )
 
 
-def _picture(file: Pieces, start: bytes, width: int, height: int, *, sharp: bool) -> FilePreview | None:
-    """A picture as the terminal can draw it; else in half blocks: each cell shows two pixels, one above the other."""
-    if start[:1] in b"\t\n\r #/<{[\"'" or start[:64].isalnum():  # most texts, without asking each format
+def _render_image(file: Pieces, start: bytes, width: int, height: int, *, sharp: bool) -> FilePreview | None:
+    """Render the file as an image, or return None if it is not a readable image.
+
+    Use the terminal's graphics protocol if it has one. Otherwise use half-block characters, where each cell shows two
+    pixels, one above the other.
+    """
+    if start[:1] in b"\t\n\r #/<{[\"'" or start[:64].isalnum():  # rules out most texts without probing
         return None
-    from PIL import Image, ImageOps  # imported here: few dashboards show pictures
+    from PIL import Image, ImageOps  # imported here: few sessions show images
 
     Image.init()
     file.seek(0)
     wanted = max(width, 1), max(2 * height, 2)
     try:
-        with Image.open(cast("IO[bytes]", file), formats=_PICTURES) as picture:
+        with Image.open(cast("IO[bytes]", file), formats=_IMAGE_FORMATS) as picture:
             what = f"{picture.format} {picture.width} x {picture.height}"
             too_large = picture.width * picture.height > _PIXELS_MAX
             enough = wanted
@@ -172,7 +185,7 @@ def _picture(file: Pieces, start: bytes, width: int, height: int, *, sharp: bool
             small = _thumbnail(picture, enough)
             if small is None and too_large:
                 return FilePreview(what, _TOO_LARGE)
-            picture.draft("RGB", (2 * wanted[0], 2 * wanted[1]))  # a JPEG is decoded at a fraction of its size
+            picture.draft("RGB", (2 * wanted[0], 2 * wanted[1]))  # decode a JPEG at a reduced size
             try:
                 upright = ImageOps.exif_transpose(small or picture)
             except TooMuch:
@@ -181,17 +194,18 @@ def _picture(file: Pieces, start: bytes, width: int, height: int, *, sharp: bool
                 drawn = graphics.place(upright.convert("RGBA"), width, height)
                 return FilePreview(what, [cell(line) for line in drawn], picture=True)
             scale = min(wanted[0] / upright.width, wanted[1] / upright.height)
-            size = max(round(upright.width * scale), 1), max(round(upright.height * scale), 1)  # a line stays visible
+            # At least one pixel each way, so that a very thin image stays visible.
+            size = max(round(upright.width * scale), 1), max(round(upright.height * scale), 1)
             fitted = upright.convert("RGBA").resize(size)
-    except Image.DecompressionBombError:  # Pillow has a limit of its own, before it tells the size
+    except Image.DecompressionBombError:  # Pillow's own size limit, raised before we learn the dimensions
         return FilePreview("picture", _TOO_LARGE)
-    except _DAMAGED:
+    except _DECODE_ERRORS:
         return None
     return FilePreview(what, tuple(_half_blocks(fitted)), picture=True)
 
 
 def _thumbnail(picture: Image, wanted: tuple[int, int]) -> Image | None:
-    """The small picture that cameras put at the start of a file, if it has enough pixels."""
+    """Return the EXIF thumbnail of a JPEG, or None if there is none or it is too small for `wanted` pixels."""
     from PIL import Image, ImageOps
     from PIL.ExifTags import IFD, Base
 
@@ -232,22 +246,25 @@ def _half_blocks(picture: Image) -> Iterator[Cell]:
                 spans.append((" " if below is None else "▄", Style(color=below)))
             else:
                 spans.append(("▀", Style(color=above, bgcolor=below)))
-        yield tuple(_joined(spans))
+        yield tuple(_merge_spans(spans))
 
 
-def _joined(spans: Sequence[Span]) -> Iterator[Span]:
-    """Neighbours of the same style as one span."""
+def _merge_spans(spans: Sequence[Span]) -> Iterator[Span]:
+    """Merge adjacent spans that have the same style."""
     text, style = "", spans[0][1]
-    for part, its in spans:
-        if its != style:
+    for part, part_style in spans:
+        if part_style != style:
             yield text, style
-            text, style = "", its
+            text, style = "", part_style
         text += part
     yield text, style
 
 
-def _archive(file: Pieces, start: bytes) -> FilePreview | None:
-    """The names and sizes in an archive. A compressed tar file would have to be read from its start, and is not."""
+def _render_archive(file: Pieces, start: bytes) -> FilePreview | None:
+    """List the names and sizes in a zip or tar archive, or return None if the file is not a readable archive.
+
+    Compressed tar files are not listed, because they can only be read sequentially.
+    """
     file.seek(0)
     entries: list[tuple[str, int]] = []
     more = False
@@ -261,18 +278,19 @@ def _archive(file: Pieces, start: bytes) -> FilePreview | None:
             return None
     except (zipfile.BadZipFile, tarfile.TarError, OSError, ValueError, NotImplementedError):
         return None
-    count = fmt.plural(min(len(entries), NAMED_MAX) if more else len(entries), "entry", "entries")
+    count = fmt.plural(min(len(entries), ARCHIVE_ENTRIES_MAX) if more else len(entries), "entry", "entries")
     return FilePreview(
-        f"archive, the first {count}" if more else f"archive with {count}", tuple(map(_entry, entries[:NAMED_MAX]))
+        f"archive, the first {count}" if more else f"archive with {count}",
+        tuple(map(_entry, entries[:ARCHIVE_ENTRIES_MAX])),
     )
 
 
 def _list_tar(file: Pieces, entries: list[tuple[str, int]]) -> bool:
-    """Add the entries to `entries`. False: there may be more."""
+    """Append the name and size of each tar member to `entries`. Returns False if a limit cut the listing short."""
     with contextlib.suppress(TooMuch), tarfile.open(fileobj=file, mode="r:") as tar:
         for entry in tar:
             entries.append((entry.name + "/" * entry.isdir(), entry.size))
-            if len(entries) > NAMED_MAX:
+            if len(entries) > ARCHIVE_ENTRIES_MAX:
                 return False
         return True
     return False
@@ -281,59 +299,66 @@ def _list_tar(file: Pieces, entries: list[tuple[str, int]]) -> bool:
 def _entry(entry: tuple[str, int]) -> Cell:
     name, size = entry
     folder, slash, leaf = fmt.printable(name).rpartition("/")
-    said = "" if name.endswith("/") else fmt.size(size)
-    return (f"{said:>9}  ", "dim"), (folder + slash, "dim"), (leaf, "")
+    size_text = "" if name.endswith("/") else fmt.size(size)
+    return (f"{size_text:>9}  ", "dim"), (folder + slash, "dim"), (leaf, "")
 
 
-def _compressed(name: str, file: Pieces, start: bytes, most: int) -> FilePreview | None:
-    """The beginning of a text that was compressed with gzip, such as an old log."""
+def _render_gzip(name: str, file: Pieces, start: bytes, text_bytes: int) -> FilePreview | None:
+    """Render the start of a gzip-compressed text, such as a rotated log. Returns None for any other file."""
     if start[:2] != b"\x1f\x8b":
         return None
     file.seek(0)
     unpacked, more = bytearray(), True
     with contextlib.suppress(EOFError, OSError, zlib.error), gzip.GzipFile(fileobj=file) as packed:
-        while more and len(unpacked) <= abs(most):  # one byte beyond it shows that there is more
-            part = packed.read1(abs(most) + 1 - len(unpacked))
+        while more and len(unpacked) <= abs(text_bytes):  # read one extra byte to detect whether there is more
+            part = packed.read1(abs(text_bytes) + 1 - len(unpacked))
             unpacked += part
             more = bool(part)
     data = bytes(unpacked)
-    if more:  # or the rest is damaged
+    if more:  # cut off at the limit, or the rest is damaged: drop the incomplete last line
         data = data[: data.rfind(b"\n") + 1] or data
     whole = Pieces(len(data), len(data))
     whole.add(0, data)
-    found = _text(name.removesuffix(".gz"), whole, data[:PIECE_BYTES], len(data)) if data else None
+    found = _render_text(name.removesuffix(".gz"), whole, data[:PIECE_BYTES], len(data)) if data else None
     if found is None:
         return None
     return FilePreview(f"{'the first ' * more}{found.what}, compressed", found.lines, more)
 
 
-def _text(name: str, file: Pieces, start: bytes, most: int) -> FilePreview | None:
-    known = _decoded(start, whole=len(start) == file.size)
+def _render_text(name: str, file: Pieces, start: bytes, text_bytes: int) -> FilePreview | None:
+    known = _decode(start, whole=len(start) == file.size)
     if known is None:
         return None
-    begin, end = max(file.size + most, 0) if most < 0 else 0, min(file.size, abs(most))
-    data = file.peek(begin - begin % 2, file.size if most < 0 else end)
-    if begin and known[1].startswith("utf-16"):  # only the start says so
+    begin, end = max(file.size + text_bytes, 0) if text_bytes < 0 else 0, min(file.size, abs(text_bytes))
+    data = file.peek(begin - begin % 2, file.size if text_bytes < 0 else end)
+    if begin and known[1].startswith("utf-16"):  # the byte order mark is only at the start of the file
         text = data.decode(known[1], errors="replace")
         found: tuple[str, str] | None = (text[text.find("\n") + 1 :], known[1])
     else:
         if begin:
-            data = data[data.find(b"\n") + 1 :]  # whole lines, and so whole characters
-        found = _decoded(data, whole=most < 0 or end == file.size)
-    if found is None:  # only its start is text
+            data = data[data.find(b"\n") + 1 :]  # skip the partial first line, which may start inside a character
+        found = _decode(data, whole=text_bytes < 0 or end == file.size)
+    if found is None:  # the file starts as text, but this part is binary
         return None
     text, encoding = found
-    cut = abs(most) < file.size
-    if cut and most > 0:
+    cut = abs(text_bytes) < file.size
+    if cut and text_bytes > 0:
         text = text[: text.rfind("\n") + 1] or text
-    lines = _coloured(name, text) if len(data) <= COLOURED_BYTES else [cell(_shown(line)) for line in text.splitlines()]
+    lines = (
+        _highlight(name, text)
+        if len(data) <= COLOURED_BYTES
+        else [cell(_printable_line(line)) for line in text.splitlines()]
+    )
     count = fmt.plural(len(lines), "line")
     what = f"{count}{'' if encoding == 'utf-8' else f', {encoding}'}"
-    return FilePreview(f"the {'last' if most < 0 else 'first'} {what}" if cut else what, lines, cut, cut)
+    return FilePreview(f"the {'last' if text_bytes < 0 else 'first'} {what}" if cut else what, lines, cut, cut)
 
 
-def _decoded(data: bytes, *, whole: bool) -> tuple[str, str] | None:
-    """The text and its encoding. None: it is no text."""
+def _decode(data: bytes, *, whole: bool) -> tuple[str, str] | None:
+    """Decode `data` and return the text and its encoding, or None if the data is binary.
+
+    If `whole` is false, `data` is only the start of the text and may end in the middle of a character.
+    """
     for mark, encoding in ((b"\xef\xbb\xbf", "utf-8-sig"), (b"\xff\xfe", "utf-16-le"), (b"\xfe\xff", "utf-16-be")):
         if data.startswith(mark):
             return data.decode(encoding, errors="replace").lstrip("\ufeff"), encoding.removesuffix("-sig")
@@ -342,22 +367,22 @@ def _decoded(data: bytes, *, whole: bool) -> tuple[str, str] | None:
     try:
         return data.decode("utf-8"), "utf-8"
     except UnicodeDecodeError as error:
-        if not whole and error.start >= len(data) - 3:  # the end is within a character
+        if not whole and error.start >= len(data) - 3:  # the data was cut inside a character
             return data[: error.start].decode("utf-8"), "utf-8"
     controls = sum(byte < 32 and byte not in b"\t\n\r\f\x1b" for byte in data)
     return (data.decode("cp1252", errors="replace"), "windows-1252") if controls * 100 < len(data) else None
 
 
-def _coloured(name: str, text: str) -> list[Cell]:
-    """The lines in the colours of the terminal, which fit every theme."""
+def _highlight(name: str, text: str) -> list[Cell]:
+    """Split `text` into syntax-highlighted lines, using the terminal's ANSI colours so that they suit every theme."""
     from pygments.lexers import get_lexer_for_filename  # type: ignore[import-untyped]
     from pygments.util import ClassNotFound  # type: ignore[import-untyped]
     from rich.console import Console
     from rich.syntax import Syntax
 
-    shown = "\n".join(map(_shown, text.splitlines()))
+    shown = "\n".join(map(_printable_line, text.splitlines()))
     try:
-        lexer = get_lexer_for_filename(name, shown, stripnl=False)  # `Syntax.guess_lexer` loads all 240
+        lexer = get_lexer_for_filename(name, shown, stripnl=False)  # `Syntax.guess_lexer` would load all 240 lexers
     except ClassNotFound:
         lexer = "default"
     syntax = Syntax(shown, lexer, theme="ansi_dark")
@@ -370,11 +395,11 @@ def _coloured(name: str, text: str) -> list[Cell]:
     ]
 
 
-def _shown(line: str) -> str:
+def _printable_line(line: str) -> str:
     return fmt.printable(line.expandtabs(4))
 
 
-def _hexadecimal(data: bytes, row: int) -> Iterator[Cell]:
+def _hex_dump(data: bytes, row: int) -> Iterator[Cell]:
     for start in range(0, len(data), row):
         part = data[start : start + row]
         letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)

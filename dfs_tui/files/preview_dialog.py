@@ -1,4 +1,4 @@
-"""Looks into a stored file: text with colours, a picture, or the names in an archive."""
+"""The dialog that previews a file: highlighted text, an image, or the listing of an archive."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dfs_tui.widgets.list_dialog import ListDialog
 from dfs_tui.widgets.table import VirtualTable
 
 Read = Callable[[int, int, int], Awaitable[FilePreview | str]]
-Beside = Callable[[int], tuple[str, Read] | None]
+Adjacent = Callable[[int], tuple[str, Read] | None]
 _TEXT_BYTES_MAX = 16 << 20
 
 
 class LookTable(VirtualTable):
-    """The arrows change the file."""
+    """The table that holds the lines of a preview. The left and right arrows switch to the previous and next file."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("right,n", "screen.beside(1)", show=False),
@@ -28,10 +28,13 @@ class LookTable(VirtualTable):
 
 
 class LookDialog(ListDialog[None]):
-    """As large as the screen allows. `read(width, height, text_bytes)` says what the file looks like, or why not, with
-    the end of a text if `text_bytes` is negative.
+    """A full-screen dialog that shows the preview of a file.
 
-    `beside(1)` and `beside(-1)` go to the next and the previous file, and return its key and its `read`.
+    `read(width, height, text_bytes)` returns the preview or an error message. A negative `text_bytes` selects the end
+    of a text.
+
+    `adjacent(1)` and `adjacent(-1)` move to the next and the previous file. They return its key and its `read`
+    function, or None if there is no such file.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -41,73 +44,77 @@ class LookDialog(ListDialog[None]):
     ]
     kind = "-text"
 
-    def __init__(self, key: str, read: Read, glyphs: Glyphs, beside: Beside = lambda _: None) -> None:
+    def __init__(self, key: str, read: Read, glyphs: Glyphs, adjacent: Adjacent = lambda _: None) -> None:
         super().__init__(key, LookTable("look", (Column("text", "", 20, flex=1),)), glyphs)
-        self._read, self._beside, self._text_bytes = read, beside, TEXT_BYTES
+        self._read, self._adjacent, self._text_bytes = read, adjacent, TEXT_BYTES
         self._lines: list[Cell] = []
-        self._more = self._cut = False  # can more of it be shown, or its other end?
-        self._anew = True  # another part of the text or another file comes
-        self._made_for = (0, 0)  # columns and lines
+        self._more = self._cut = False  # whether more of the file, or its other end, can be shown
+        self._reset_cursor = True  # the next preview is of another file or of the other end, so move the cursor
+        self._rendered_size = (0, 0)  # the columns and lines that the current preview was rendered for
 
     def on_mount(self) -> None:
         self.table.set_rows([], self._cells, empty=[cell("Reading …", "dim")])
-        self.call_after_refresh(self._begin)
+        self.call_after_refresh(self._reload)
 
     def on_resize(self) -> None:
         self.call_after_refresh(self._follow_size)
 
     def _follow_size(self) -> None:
-        """Lines and pictures fit only the space that they were made for."""
-        if self._lines and self._space() != self._made_for:
-            self._begin()
+        """Render the preview again if the dialog's size has changed, since lines and images are laid out for one
+        size.
+        """
+        if self._lines and self._space() != self._rendered_size:
+            self._reload()
 
     def _space(self) -> tuple[int, int]:
         table = self.table
         return table.name_width("text"), max(table.size.height - 2, 1)
 
-    def _begin(self) -> None:
-        self.run_worker(self._show, exclusive=True)  # type: ignore[arg-type] # it may be replaced before it starts
+    def _reload(self) -> None:
+        # Pass the function, not a coroutine, because the worker may be cancelled before it starts.
+        self.run_worker(self._show, exclusive=True)  # type: ignore[arg-type]
 
     async def _show(self) -> None:
         table = self.table
-        width, height = self._made_for = self._space()
+        width, height = self._rendered_size = self._space()
         found = await self._read(width, height, self._text_bytes)
         if isinstance(found, str):
-            found = FilePreview("it cannot be read", [cell(found, "bad")])
+            found = FilePreview("cannot read the file", [cell(found, "bad")])
         self._more = found.more and abs(self._text_bytes) < _TEXT_BYTES_MAX
-        if found.picture:  # in the middle, and without a cursor
+        if found.picture:  # images are centred and have no cursor
             wide = max(sum(cell_len(text) for text, _ in line) for line in found.lines)
             self._lines = [((" " * ((width - wide) // 2), ""), *line) for line in found.lines]
             table.set_rows([], self._cells, empty=self._lines)
         else:
             self._lines = [part for line in found.lines for part in wrap_cell(line, width)]
             table.set_rows([str(number) for number in range(len(self._lines))], self._cells, empty=[cell(found.what)])
-            if self._text_bytes < 0 or self._anew:
+            if self._text_bytes < 0 or self._reset_cursor:
                 table.action_edge(int(self._text_bytes < 0))
-        self._anew, self._cut = False, found.cut or self._text_bytes < 0  # the start can always be shown again
+        # While the end is shown, the user can always go back to the start.
+        self._reset_cursor, self._cut = False, found.cut or self._text_bytes < 0
         more = ["m shows more"] * self._more + [f"e shows the {'start' if self._text_bytes < 0 else 'end'}"] * self._cut
-        said = [found.what, *more, "arrows change the file", "esc closes"]
-        self.box.border_subtitle = f" {self.glyphs.dot} ".join(said)
+        subtitle = [found.what, *more, "arrows switch files", "esc closes"]
+        self.box.border_subtitle = f" {self.glyphs.dot} ".join(subtitle)
 
     def _cells(self, row: str) -> Row:
         return {"text": self._lines[int(row)]}
 
     def action_more(self) -> None:
-        """Read four times as much of a text."""
+        """Show four times as much of a long text."""
         if self._more:
             self._text_bytes *= 4
-            self._begin()
+            self._reload()
 
     def action_end(self) -> None:
-        """Show the end of a long text, or its start again."""
+        """Toggle between the start and the end of a long text."""
         if self._cut:
-            self._text_bytes, self._anew = -TEXT_BYTES if self._text_bytes > 0 else TEXT_BYTES, True
-            self._begin()
+            self._text_bytes, self._reset_cursor = -TEXT_BYTES if self._text_bytes > 0 else TEXT_BYTES, True
+            self._reload()
 
     def action_beside(self, step: int) -> None:
-        """Look into the next file, or the previous one."""
-        if (found := self._beside(step)) is not None:
+        """Preview the next file (`step` 1) or the previous file (-1)."""
+        if (found := self._adjacent(step)) is not None:
             key, self._read = found
-            self._text_bytes, self._anew = TEXT_BYTES, True
+            self._text_bytes, self._reset_cursor = TEXT_BYTES, True
             self.entitle(self.box, key)
-            self._begin()
+            self._reload()

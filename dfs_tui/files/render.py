@@ -1,4 +1,4 @@
-"""Rows and details of keys."""
+"""Render the rows of the key list and the detail box of the selected key."""
 
 from __future__ import annotations
 
@@ -26,7 +26,11 @@ KEY_COLUMNS = (
 
 
 def key_cells(entry: KeyEntry, wanted: int, wall_s: float, glyphs: Glyphs, *, stale: bool, width: int = 0) -> Row:
-    """One row of the key list. With `width`, a longer key is clipped in the middle, so that its end stays readable."""
+    """Return the cells of one row of the flat key list.
+
+    A key longer than `width` is clipped in the middle, so that its end stays readable. If `width` is 0, nothing is
+    clipped.
+    """
     quiet: Tone = "dim" if stale else ""
     name = fmt.printable(entry.key)
     shown = fmt.clip_middle(name, width, glyphs.ellipsis) if width else name
@@ -46,71 +50,78 @@ _MAP_ROWS = 4
 _VERSIONS = 6
 
 
-def key_detail(entry: KeyEntry, picture: ViewModel, width: int, height: int) -> list[Cell]:
-    """What is in the file, as far as `height` lines have room, between what the list and what the nodes know of it."""
-    names = node_names(picture.view)
+def key_detail(entry: KeyEntry, view_model: ViewModel, width: int, height: int) -> list[Cell]:
+    """Return the lines of the detail box for a key: its metadata, copies, a content preview, chunk map and history.
+
+    The preview takes what the other sections leave of `height`, but at least half of it.
+    """
+    names = node_names(view_model.view)
     name = fmt.printable(entry.key)
-    lines: list[Cell] = [cell(fmt.clip_middle(name, width, picture.glyphs.ellipsis), "strong"), ()]
-    facts = picture.facts
-    known = facts if isinstance(facts, KeyDetail) and facts.entry.key == entry.key else None
+    lines: list[Cell] = [cell(fmt.clip_middle(name, width, view_model.glyphs.ellipsis), "strong"), ()]
+    detail = view_model.facts
+    known = detail if isinstance(detail, KeyDetail) and detail.entry.key == entry.key else None
     chunks = f"  ({fmt.plural(known.entry.chunks, 'chunk')})" if known is not None else ""
-    size = "a symbolic link; where it leads is below" if is_link(entry) else fmt.size(entry.size)
+    size = "a symlink; its target is shown below" if is_link(entry) else fmt.size(entry.size)
     lines.append((("size    ", "dim"), (size, ""), (chunks, "dim")))
     by = names.get(entry.stored_by) or fmt.short_id(entry.stored_by)
-    age = fmt.age(picture.wall_s - entry.stored_ms / 1000)
+    age = fmt.age(view_model.wall_s - entry.stored_ms / 1000)
     on = f" on {fmt.printable(by)}" if by else ""
     lines.append((("stored  ", "dim"), (fmt.when(entry.stored_ms / 1000), ""), (f"  {age} ago{on}", "dim")))
     if known is None:
-        said = facts if isinstance(facts, str) else "asking the nodes ..."
-        return [*lines, (), *(cell(text, "dim") for text in fmt.wrap(said, width))]
+        status = detail if isinstance(detail, str) else "asking the nodes ..."
+        return [*lines, (), *(cell(text, "dim") for text in fmt.wrap(status, width))]
     if known.entry.hash:
         lines.append((("hash    ", "dim"), (f"b3:{known.entry.hash}"[: max(width - 8, 8)], "")))
     if known.stale:
-        lines.append(cell("There is no majority now: this may be out of date.", "warn"))
-    lines += [(), *_holders(known, names, picture)]
+        lines.append(cell("No majority is reachable: this may be out of date.", "warn"))
+    lines += [(), *_holders(known, names, view_model)]
     more: list[Cell] = []
     if len(known.chunks) > 1:
-        more += [(), *chunk_map(known, picture.wanted.of(entry.key), picture.glyphs, width)]
-    more += [(), *_history(known.history, picture)]
-    room, looked = max(height - len(lines) - len(more) - 2, height // 2, 1), picture.looked
-    if looked is None or isinstance(looked, str):
-        what = "reading ..." if looked is None else fmt.printable(looked)
-        return [*lines, (), (("CONTENT ", "accent"), (what, "dim")), *[()] * room, *more]  # so that nothing jumps
-    heading: Cell = (("CONTENT ", "accent"), (looked.what, "dim"), ("  i shows all", "dim"))
-    return [*lines, (), heading, *looked.lines[:room], *more]
+        more += [(), *chunk_map(known, view_model.wanted.of(entry.key), view_model.glyphs, width)]
+    more += [(), *_history(known.history, view_model)]
+    preview_lines, preview = max(height - len(lines) - len(more) - 2, height // 2, 1), view_model.looked
+    if preview is None or isinstance(preview, str):
+        what = "reading ..." if preview is None else fmt.printable(preview)
+        # Reserve the preview's lines, so that the sections below do not move when it arrives.
+        return [*lines, (), (("CONTENT ", "accent"), (what, "dim")), *[()] * preview_lines, *more]
+    heading: Cell = (("CONTENT ", "accent"), (preview.what, "dim"), ("  i shows all", "dim"))
+    return [*lines, (), heading, *preview.lines[:preview_lines], *more]
 
 
-def _holders(facts: KeyDetail, names: Mapping[str, str], picture: ViewModel) -> list[Cell]:
-    chunks = facts.entry.chunks
+def _holders(detail: KeyDetail, names: Mapping[str, str], view_model: ViewModel) -> list[Cell]:
+    chunks = detail.entry.chunks
     if not chunks:
         return [(("COPIES  ", "accent"), ("in the catalog itself, on every full node", ""))]
-    # The copies of one chunk may be on other nodes than those of the next, so whole copies are counted by chunks.
-    held = sum(facts.holders.values())
-    whole = min((len(chunk.holders) for chunk in facts.chunks), default=held // chunks)
-    wanted, key = picture.wanted, facts.entry.key
+    # Different chunks may be on different nodes, so the number of complete copies is the minimum over all chunks.
+    held = sum(detail.holders.values())
+    whole = min((len(chunk.holders) for chunk in detail.chunks), default=held // chunks)
+    wanted, key = view_model.wanted, detail.entry.key
     why = f"  {fmt.printable(wanted.reason(key))}" if wanted.source(key) else ""
-    lines: list[Cell] = [(("COPIES  ", "accent"), (f"{whole} of {wanted.of(key)} whole", ""), (why, "dim"))]
-    for node in sorted({*facts.holders, *facts.placed}, key=lambda node: names.get(node, node)):
-        here, placed = facts.holders.get(node, 0), facts.placed.get(node, 0)
+    lines: list[Cell] = [(("COPIES  ", "accent"), (f"{whole} of {wanted.of(key)} complete", ""), (why, "dim"))]
+    for node in sorted({*detail.holders, *detail.placed}, key=lambda node: names.get(node, node)):
+        here, placed = detail.holders.get(node, 0), detail.placed.get(node, 0)
         most = max(placed, here, 1)
         tone: Tone = "good" if here >= placed else "warn" if here else "bad"
-        shown = charts.bar(here / most, _BAR, picture.glyphs, tone)
+        shown = charts.bar(here / most, _BAR, view_model.glyphs, tone)
         name = fmt.pad(fmt.clip(fmt.printable(names.get(node, fmt.short_id(node))), 8), 8)
         surplus = " not needed here" if here and not placed else ""
         lines.append(((f"  {name}", ""), *shown, (f" {here}/{most}", ""), (surplus, "dim")))
-    if not facts.holders and not facts.placed:
-        lines.append(cell("  no reachable node has any of it", "bad"))
+    if not detail.holders and not detail.placed:
+        lines.append(cell("  no reachable node holds any chunk", "bad"))
     return lines
 
 
-def chunk_map(facts: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> list[Cell]:
-    """One cell for each chunk or group of chunks in the file's order, coloured by the one with the fewest copies."""
-    copies = [len(chunk.holders) for chunk in facts.chunks]
+def chunk_map(detail: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> list[Cell]:
+    """Return a map of a file's chunks in file order, coloured by how many copies each has.
+
+    For a large file, each cell stands for several chunks and shows the one with the fewest copies.
+    """
+    copies = [len(chunk.holders) for chunk in detail.chunks]
     if not copies:
         return []
     cells = max(min(width - 2, 64), 8) * _MAP_ROWS
     per = -(-len(copies) // cells)
-    each = f"each cell is {fmt.plural(per, 'chunk')}" if per > 1 else "one cell a chunk"
+    each = f"each cell is {fmt.plural(per, 'chunk')}" if per > 1 else "one cell per chunk"
     worst = [min(copies[start : start + per]) for start in range(0, len(copies), per)]
     lines: list[Cell] = [(("CHUNKS  ", "accent"), (each, "dim"))]
     row = max(min(width - 2, 64), 8)
@@ -128,18 +139,18 @@ def chunk_map(facts: KeyDetail, wanted: int, glyphs: Glyphs, width: int) -> list
     return lines
 
 
-def _history(history: Sequence[KeyEntry], picture: ViewModel) -> list[Cell]:
+def _history(history: Sequence[KeyEntry], view_model: ViewModel) -> list[Cell]:
     if not history:
         return []
     more = f"  h lists all {len(history)}" if len(history) > _VERSIONS else "  h compares and restores"
     lines: list[Cell] = [(("HISTORY", "accent"), (more, "dim"))]
     for version in history[:_VERSIONS]:
-        said = "removed" if version.removed else fmt.size(version.size)
+        size = "removed" if version.removed else fmt.size(version.size)
         tone: Tone = "warn" if version.removed else ""
         lines.append(
             (
                 (f"  {fmt.when(version.stored_ms / 1000)}  ", "dim"),
-                (f"{said:<10}", tone),
+                (f"{size:<10}", tone),
                 (f" #{version.version}", "dim"),
             )
         )
@@ -149,28 +160,36 @@ def _history(history: Sequence[KeyEntry], picture: ViewModel) -> list[Cell]:
 _COMPARISONS = "Comparisons are written size>1g, copies<3, age<1d or node:n3."
 
 
-def keys_empty(picture: ViewModel) -> list[Cell]:
-    """Shown if the key list has no rows."""
-    if picture.listed.filter and picture.listed.entries:
-        wanted = fmt.printable(picture.listed.filter.text)
+def keys_empty(view_model: ViewModel) -> list[Cell]:
+    """Return the lines to show instead of an empty key list, which explain why it is empty."""
+    if view_model.listed.filter and view_model.listed.entries:
+        wanted = fmt.printable(view_model.listed.filter.text)
         found: list[Cell] = [(("No key matches ", ""), (wanted, "strong"), (".", ""))]
-        if odd := next((word for word in picture.listed.filter.words if set(word) & set("<>=:")), ""):
-            found += [(), cell(f"{fmt.printable(odd)} was looked for in names.", "warn"), cell(_COMPARISONS, "dim")]
-        if unknown := len(picture.listed.unplaced):  # nodes report the locations key by key
+        if odd := next((word for word in view_model.listed.filter.words if set(word) & set("<>=:")), ""):
+            found += [
+                (),
+                cell(f"{fmt.printable(odd)} was treated as part of a name.", "warn"),
+                cell(_COMPARISONS, "dim"),
+            ]
+        if unknown := len(view_model.listed.unplaced):  # locations are fetched one key at a time
             where = f"The locations of {fmt.plural(unknown, 'key')} are not known"
-            found.append(cell(f"{where}: nodes are asked about the first {ASKED_MAX}.", "warn"))
+            found.append(cell(f"{where}: only the first {ASKED_MAX} are looked up.", "warn"))
         return [*found, (), cell("esc clears the filter", "dim")]
-    if picture.past is not None:
-        none = "No deleted file is kept." if picture.past.deleted else "Nothing was stored then."
-        said = "Loading keys ..." if picture.listed.loading else none
-        return [cell(said, "strong"), (), cell("esc shows the current keys, a another moment", "dim")]
-    absent = why_empty(picture, "Keys")
+    if view_model.past is not None:
+        none = "There are no deleted files." if view_model.past.deleted else "No files existed at that time."
+        status = "Loading keys ..." if view_model.listed.loading else none
+        return [cell(status, "strong"), (), cell("esc shows the current keys; press a for another time", "dim")]
+    absent = why_empty(view_model, "Keys")
     if absent:
         return absent
-    if picture.keys.loading:
+    if view_model.keys.loading:
         return [cell("Loading keys ...", "accent"), (), cell("Keys can be used while the list is loading.", "dim")]
-    if not picture.changeable:
-        return [cell("Nothing is stored yet.", "strong"), (), cell("What others store is shown here.", "dim")]
+    if not view_model.changeable:
+        return [
+            cell("Nothing is stored yet.", "strong"),
+            (),
+            cell("Files that other clients store appear here.", "dim"),
+        ]
     return [
         cell("Nothing is stored yet.", "strong"),
         (),

@@ -1,4 +1,4 @@
-"""All keys: where they are, and which of them are shown in which order."""
+"""The state of the Keys view: all known keys, the nodes that hold them, and the current filter and sort order."""
 
 from __future__ import annotations
 
@@ -14,38 +14,44 @@ from dfs_tui.files.key_table import KeyTable, Rows
 from dfs_tui.widgets.filter import Filter, Ordering
 
 COLUMNS = ("key", "size", "copies", "age")
-# By column: do large values come first, and the number in `KeyTable`.
+# For each sortable column: whether it sorts in descending order by default, and its field in `KeyTable`.
 _VALUES = {"size": (True, "size"), "copies": (False, "copies"), "age": (True, "stored_ms")}
 
 
 def leaf_of(key: str) -> str:
-    """The last part of a key, or of a folder with a slash at the end."""
+    """Return the last path component of a key or folder, without any trailing slash."""
     return key.rstrip("/").rpartition("/")[2]
 
 
 def parent_of(key: str) -> str:
-    """The folder of a key or of a folder, with a slash at the end; empty: the top."""
+    """Return the parent folder of a key or folder, with a trailing slash, or "" at the top level."""
     folder, slash, _ = key.rstrip("/").rpartition("/")
     return folder + slash
 
 
 class Order(Ordering, frozen=True):
-    """A column and a direction. By default, large keys, keys with few copies and new keys come first."""
+    """The sort order of the key list: a column and a direction.
+
+    Unless reversed, large keys, keys with few copies and new keys come first.
+    """
 
     column: str = "key"
 
     @property
     def shown(self) -> Ordering:
-        """Whether the shown values rise or fall from top to bottom. The newest key has the smallest age."""
+        """The order as the column header shows it: whether the displayed values rise or fall from top to bottom.
+
+        Age counts as rising when the newest key is first.
+        """
         return Ordering(self.column, self.reverse != (self.column in ("size", "keys")))
 
     def moves(self, before: KeyEntry, entry: KeyEntry) -> bool:
-        """May a changed entry have another place?"""
+        """Return whether the change from `before` to `entry` can affect the key's position in this order."""
         number = _VALUES.get(self.column, (False, "key"))[1]
         return bool(getattr(before, number) != getattr(entry, number))
 
     def positions(self, entries: KeyTable) -> Sequence[int]:
-        """The positions of all entries in this order."""
+        """Return the positions of all keys in `entries`, sorted in this order."""
         every = range(len(entries))
         if self.reverse:
             every = every[::-1]
@@ -57,58 +63,64 @@ class Order(Ordering, frozen=True):
         return array("I", sorted(every, key=values.__getitem__, reverse=descending != self.reverse))
 
 
-ASKED_MAX = 200  # keys for each filter line, because each one is a question to all nodes
-KNOWN_MAX = 20_000  # keys; the oldest answers are removed first
-ID_LETTERS = 6  # this many digits of a node's id are enough to filter by it
+ASKED_MAX = 200  # locations fetched per filter expression; each lookup is a request to all nodes
+KNOWN_MAX = 20_000  # cached key locations; the oldest are evicted first
+ID_PREFIX_MIN = 6  # the shortest prefix of a node id that a filter accepts
 
 
 class KeyLocations:
-    """The nodes that have copies of a key, as far as they were asked.
+    """A cache of which nodes hold copies of each key, for the keys that have been looked up.
 
-    An answer is valid for one version with one number of copies. When either changes, the location is unknown again.
+    A cached location is valid for one version with one number of copies. When either changes, the location is unknown
+    again.
     """
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[int, int, frozenset[str]]] = {}
+        self._cache: dict[str, tuple[int, int, frozenset[str]]] = {}
 
     def learn(self, entry: KeyEntry, nodes: Iterable[str]) -> bool:
-        """Remember names and ids of the nodes with a copy. True if that is new."""
-        told = (entry.version, entry.copies, frozenset(node.casefold() for node in nodes))
-        news = self._known.get(entry.key) != told
-        self._known[entry.key] = told
-        while len(self._known) > KNOWN_MAX:
-            del self._known[next(iter(self._known))]
-        return news
+        """Record the names and ids of the nodes that hold a copy of `entry`. Return whether the cache changed."""
+        location = (entry.version, entry.copies, frozenset(node.casefold() for node in nodes))
+        changed = self._cache.get(entry.key) != location
+        self._cache[entry.key] = location
+        while len(self._cache) > KNOWN_MAX:
+            del self._cache[next(iter(self._cache))]
+        return changed
 
     def of(self, entry: KeyEntry) -> frozenset[str] | None:
-        """Names and ids of the nodes with a copy; None: not known."""
-        version, copies, nodes = self._known.get(entry.key, (-1, -1, frozenset()))
+        """Return the names and ids of the nodes that hold a copy of `entry`, or None if they are unknown."""
+        version, copies, nodes = self._cache.get(entry.key, (-1, -1, frozenset()))
         return nodes if (version, copies) == (entry.version, entry.copies) else None
 
     def parted(
         self, names: Sequence[str], entries: Mapping[str, KeyEntry], wanted: Sequence[str]
     ) -> tuple[list[str], list[str]]:
-        """The `names` with a copy on every node in `wanted`, and those for which that is not known."""
-        here: list[str] = []
+        """Return two lists of keys from `names`: those held by every node in `wanted`, and those of unknown
+        location.
+        """
+        held: list[str] = []
         unknown: list[str] = []
         for name in names:
-            nodes = self.of(entries[name]) if name in self._known else None
+            nodes = self.of(entries[name]) if name in self._cache else None
             if nodes is None:
                 unknown.append(name)
             elif all(_is_among(node, nodes) for node in wanted):
-                here.append(name)
-        return here, unknown
+                held.append(name)
+        return held, unknown
 
 
 def _is_among(wanted: str, nodes: frozenset[str]) -> bool:
-    return wanted in nodes or (len(wanted) >= ID_LETTERS and any(node.startswith(wanted) for node in nodes))
+    return wanted in nodes or (len(wanted) >= ID_PREFIX_MIN and any(node.startswith(wanted) for node in nodes))
 
 
-BURIED_MAX = 10_000  # removals to remember, for nodes that report them late
+BURIED_MAX = 10_000  # removals to remember, so that a late report from a lagging node does not bring a key back
 
 
 class KeyIndex:
-    """All known keys, and which of them are visible. `loading` while the list is being read."""
+    """All known keys, and the filtered, sorted subset that the list shows (`visible`).
+
+    `loading` is true while the listing is being fetched from a node.
+    """
 
     def __init__(self) -> None:
         self.entries = KeyTable()
@@ -117,20 +129,20 @@ class KeyIndex:
         self.order = Order()
         self.loading = True
         self.places = KeyLocations()
-        self.unplaced: list[str] = []  # keys that a filter by node could not decide about
-        self.changes = 0  # of entries, also of their size or copies
+        self.unplaced: list[str] = []  # keys hidden by a node filter because their location is unknown
+        self.changes = 0  # counts changes to the entries, including their size or copies
         self.size_bytes = 0
-        self.by_copies: dict[int, int] = {}  # the number of keys by copies
+        self.by_copies: dict[int, int] = {}  # number of copies -> number of keys that have so many
         self._all: Sequence[int] = ()  # the positions of all keys in the current order
-        self._unordered = False  # `_all` must be sorted again before it is used
-        self._unfiltered = False  # `visible` must be filtered again
-        self._unseen: set[str] | None = None  # while the list is read again: known keys that were not listed yet
-        self._buried: dict[str, int] = {}  # recently removed keys with the version of their tombstone
+        self._needs_sort = False  # `_all` must be sorted again before it is used
+        self._needs_filter = False  # `visible` must be filtered again
+        self._unseen: set[str] | None = None  # during a reload: known keys that the new listing has not reached
+        self._tombstones: dict[str, int] = {}  # the tombstone version of each recently removed key
 
     # -- changes
 
     def apply(self, events: Iterable[KeyEvent], wall_s: float) -> bool:
-        """Apply events. True if the screen may change. Call `settle` before reading `visible`."""
+        """Apply `events` and return whether the screen may need a redraw. Call `refresh` before reading `visible`."""
         changed = False
         for event in events:
             changed = True
@@ -139,29 +151,29 @@ class KeyIndex:
                     self.loading = True
                     self._unseen = set(self.entries)
                 case KeysListed():
-                    self._list(event.entries)
+                    self._add_page(event.entries)
                     if event.complete:
                         self._finish_list()
                 case KeyStored():
                     self._put(event.entry)
                 case KeyRemoved():
-                    self._bury(event)
+                    self._apply_removal(event)
         return changed
 
-    def _list(self, entries: Sequence[KeyEntry]) -> None:
-        """Add a page of the list: at once if all its keys are new, as when the list is first read."""
-        buried = not self._buried.keys().isdisjoint(entry.key for entry in entries)
-        if buried or not self.entries.add(entries):
+    def _add_page(self, entries: Sequence[KeyEntry]) -> None:
+        """Add one page of a listing. If all its keys are new, as during the first load, insert them in bulk."""
+        has_removed_keys = not self._tombstones.keys().isdisjoint(entry.key for entry in entries)
+        if has_removed_keys or not self.entries.add(entries):
             for entry in entries:
                 self._put(entry)
             return
         self.changes += 1
         begin = self.entries.place(entries[0].key) if entries else 0
-        added = range(begin, begin + len(entries))  # numbers as the table has them, which limits them
+        added = range(begin, begin + len(entries))  # read the numbers back from the table, which clamps them
         self.size_bytes += sum(self.entries.column("size", added))
         for copies, count in Counter(self.entries.column("copies", added)).items():
             self.by_copies[copies] = self.by_copies.get(copies, 0) + count
-        self._unordered = True
+        self._needs_sort = True
 
     def _finish_list(self) -> None:
         for key in self._unseen or ():
@@ -172,22 +184,22 @@ class KeyIndex:
     def _put(self, entry: KeyEntry) -> None:
         if self._unseen is not None:
             self._unseen.discard(entry.key)
-        if "\0" in entry.key or entry.version <= self._buried.get(entry.key, -1):
-            return  # no file has such a name; or a node that lags behind reports a key that was removed
+        if "\0" in entry.key or entry.version <= self._tombstones.get(entry.key, -1):
+            return  # an invalid name, or a lagging node reports a key that has since been removed
         before = self.entries.get(entry.key)
         if before is not None:
             if before.version > entry.version:
                 return
             if before.version == entry.version and entry.copies in (-1, before.copies):
-                return  # reported again, or without a count of copies
+                return  # a duplicate report, or one without a number of copies
             self._uncount(before)
         self.entries[entry.key] = entry
-        entry = self.entries[entry.key]  # the table limits the numbers
+        entry = self.entries[entry.key]  # read it back, because the table clamps the numbers
         self.changes += 1
         self.size_bytes += entry.size
         self.by_copies[entry.copies] = self.by_copies.get(entry.copies, 0) + 1
-        self._unordered = self._unordered or before is None or self.order.moves(before, entry)
-        self._unfiltered = self._unfiltered or self.filter.looks_at_values
+        self._needs_sort = self._needs_sort or before is None or self.order.moves(before, entry)
+        self._needs_filter = self._needs_filter or self.filter.looks_at_values
 
     def _uncount(self, entry: KeyEntry) -> None:
         self.size_bytes -= entry.size
@@ -195,14 +207,14 @@ class KeyIndex:
         if not self.by_copies[entry.copies]:
             del self.by_copies[entry.copies]
 
-    def _bury(self, event: KeyRemoved) -> None:
+    def _apply_removal(self, event: KeyRemoved) -> None:
         before = self.entries.get(event.key)
         if event.version:
             if before is not None and before.version > event.version:
                 return
-            self._buried[event.key] = event.version
-            while len(self._buried) > BURIED_MAX:
-                del self._buried[next(iter(self._buried))]
+            self._tombstones[event.key] = event.version
+            while len(self._tombstones) > BURIED_MAX:
+                del self._tombstones[next(iter(self._tombstones))]
         self._drop(event.key)
 
     def _drop(self, key: str) -> None:
@@ -211,31 +223,31 @@ class KeyIndex:
             return
         self._uncount(before)
         self.changes += 1
-        self._unordered = True
+        self._needs_sort = True
 
-    # -- what is shown
+    # -- filtering and sorting
 
     def show(self, filtered: Filter, wall_s: float) -> None:
-        """Use this filter from now on."""
+        """Set the filter and update `visible`."""
         if filtered.text != self.filter.text:
             self.filter = filtered
-            self._unfiltered = True
+            self._needs_filter = True
         self.settle(wall_s)
 
     def arrange(self, order: Order, wall_s: float) -> None:
-        """Use this order from now on."""
+        """Set the sort order and update `visible`."""
         if order != self.order:
             self.order = order
-            self._unordered = True
+            self._needs_sort = True
         self.settle(wall_s)
 
     def settle(self, wall_s: float) -> bool:
-        """Update `visible`. True if it was replaced."""
-        if not self._unordered and not self._unfiltered:
+        """Recompute `visible` if the keys, the filter or the order have changed. Return whether it was recomputed."""
+        if not self._needs_sort and not self._needs_filter:
             return False
-        if self._unordered:
+        if self._needs_sort:
             self._all = self.order.positions(self.entries)
-        self._unordered = self._unfiltered = False
+        self._needs_sort = self._needs_filter = False
         shown = self._all
         if self.filter:
             found = self.filter.select(self.entries, wall_s)
@@ -247,22 +259,25 @@ class KeyIndex:
         return True
 
     def place(self, key: str, version: int, nodes: Sequence[str]) -> bool:
-        """Nodes reported who has copies of this version. True if the next `settle` may change what is shown."""
+        """Record that `nodes` hold copies of this version of `key`.
+
+        Returns True if the next `refresh` may change which keys are visible.
+        """
         entry = self.entries.get(key)
         if entry is None or entry.version != version or not self.places.learn(entry, nodes) or not self.filter.nodes:
             return False
-        self._unfiltered = True
+        self._needs_filter = True
         return True
 
     def below(self, folder: str) -> list[str]:
-        """All keys in a folder (with a slash at the end) and those below it, sorted; of the top if it is empty."""
+        """Return the sorted keys below `folder`, which ends in a slash, or all keys if `folder` is ""."""
         return self.entries.names(self.entries.below(folder))
 
 
 class Past(msgspec.Struct, frozen=True):
-    """The keys as they were at a moment (seconds since 1970), or those that are `deleted`.
+    """A listing of the keys as they were at the Unix time `at_s` or, if `deleted` is set, of the deleted keys.
 
-    `left`: the folder of the current keys that was open before.
+    `return_folder` is the folder to reopen when the view returns to the current keys.
     """
 
     at_s: float

@@ -1,4 +1,4 @@
-"""Work on keys and their versions: inspect, verify, remove, rename, compare, restore."""
+"""Background operations on keys and their versions: inspect, verify, delete, move, copy, compare and restore."""
 
 from __future__ import annotations
 
@@ -29,17 +29,20 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.files.preview import FilePreview, Missing
 
-MAPPED_CHUNKS_MAX = 4096  # chunks of a file whose copies are asked for; more do not fit the map
-LOOK_BYTES_MAX = 64 << 20  # of a picture or an archive
-PART_BYTES = 1 << 20  # nodes report the reading of larger parts, and of whole files, as a transfer
-VERIFY_S = 86400.0  # every byte is read again
-REMOVED_AT_ONCE = 1000  # keys in one request
-PAST_S = 120.0  # for a page of deleted keys, whose histories are read
-OLDER_READ = 8  # versions below a removal; more than one only if others are removals, too
+MAPPED_CHUNKS_MAX = 4096  # the copies of each chunk are fetched only up to this many chunks; more do not fit the map
+PREVIEW_BYTES_MAX = 64 << 20  # the most that a preview reads of an image or archive
+PART_BYTES = 1 << 20  # nodes report a larger read, or the read of a whole file, as a transfer
+VERIFY_TIMEOUT_S = 86400.0  # timeout for verifying a key, which reads every byte of every copy
+REMOVED_AT_ONCE = 1000  # keys per removal request
+PAST_TIMEOUT_S = 120.0  # timeout per page of a past listing; for deleted keys, each key's history must be read
+HISTORY_DEPTH = 8  # versions to fetch before a tombstone; the first is enough unless it is a tombstone too
 
 
 async def _read_piece(client: Client, entry: KeyEntry, piece: Missing) -> bytes:
-    """Read a part of a file, but never a whole one at once: older nodes report that as a transfer."""
+    """Download one piece of a file for a preview.
+
+    No single request covers the whole file, because older nodes would report that as a transfer.
+    """
     most = min(PART_BYTES, max(entry.size - 1, 1))
     starts = range(piece.start, piece.end, most)
     parts = [
@@ -54,10 +57,13 @@ async def look_into(
     width: int,
     height: int,
     text_bytes: int,
-    bytes_max: int = LOOK_BYTES_MAX,
+    bytes_max: int = PREVIEW_BYTES_MAX,
 ) -> FilePreview | str:
-    """What a file looks like in a window of this size, or why not. As few pieces as possible are `read`."""
-    from dfs_tui.files.preview import Missing, Pieces, look  # imported here: it loads libraries for archives
+    """Return the preview of a file for a window of this size, or an error message if the file cannot be read.
+
+    `read` loads a piece of the file. It is called only for the pieces that the preview needs.
+    """
+    from dfs_tui.files.preview import Missing, Pieces, look  # imported here: it loads the archive libraries
 
     file = Pieces(entry.size, bytes_max)
     while True:
@@ -71,13 +77,13 @@ async def look_into(
 
 
 class FileWork:
-    """What is done with the files of one cluster."""
+    """Runs the dashboard's file operations against one cluster and reports their results."""
 
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
 
     async def inspect(self, key: str, version: int = 0) -> KeyDetail | str:
-        """Everything about a version of a key (0: the current one), or why it is not known."""
+        """Return the details of a version of `key` (0 for the current one), or an error message."""
         return await self.bridge.answer(self._inspect(key, version))
 
     async def _inspect(self, key: str, version: int) -> KeyDetail:
@@ -87,11 +93,11 @@ class FileWork:
         return await self.bridge.source.ask(lambda client: client.stat(key, version, chunk_list=True))
 
     async def fill_past(self, past: Past) -> str:
-        """Read the keys of a moment. Returns why that was not possible; else empty."""
+        """Load the listing of past or deleted keys into `past.keys`. Return an error message, or "" on success."""
         after, read = "", partial(_deleted_after if past.deleted else _keys_after, at_s=past.at_s)
         try:
             while True:
-                page = await self.bridge.source.ask(partial(read, after=after), wait_s=PAST_S)
+                page = await self.bridge.source.ask(partial(read, after=after), wait_s=PAST_TIMEOUT_S)
                 after = page.after
                 past.keys.apply([KeysListed(tuple(page.entries), complete=not after)], self.bridge.wall())
                 past.keys.settle(self.bridge.wall())
@@ -101,16 +107,16 @@ class FileWork:
                 return ""
             if (since := (await self.bridge.source.ask(lambda client: client.kept_since())).timestamp()) > past.at_s:
                 self.bridge.note(
-                    Level.WARNING, f"Files of before {fmt.when(since)} may be missing: their versions have expired"
+                    Level.WARNING, f"Files from before {fmt.when(since)} may be missing: their versions have expired"
                 )
         except SourceError as error:
             return str(error)
         return ""
 
     async def look(
-        self, entry: KeyEntry, width: int, height: int, text_bytes: int, bytes_max: int = LOOK_BYTES_MAX
+        self, entry: KeyEntry, width: int, height: int, text_bytes: int, bytes_max: int = PREVIEW_BYTES_MAX
     ) -> FilePreview | str:
-        """What a version looks like in a window of this size, or why it cannot be read."""
+        """Return the preview of a stored version for a window of this size, or an error message."""
 
         def read(piece: Missing) -> Awaitable[bytes]:
             return self.bridge.source.ask(partial(_read_piece, entry=entry, piece=piece))
@@ -118,12 +124,12 @@ class FileWork:
         return await look_into(entry, read, width, height, text_bytes, bytes_max)
 
     async def history(self, key: str) -> list[KeyEntry] | str:
-        """The versions of a key, newest first, or why they cannot be listed."""
+        """Return the versions of `key`, newest first, or an error message."""
         found = await self.bridge.answer(self.bridge.source.ask(lambda client: client.page_history(key)))
         return found if isinstance(found, str) else found.entries
 
     async def compare(self, key: str, old: KeyEntry, new: KeyEntry) -> Comparison | str:
-        """Compare two versions of a key; a text says why that is not possible."""
+        """Compare two versions of `key`. Returns an error message if one of them cannot be read."""
         try:
             one, other = await asyncio.gather(self._content(key, old), self._content(key, new))
         except SourceError as error:
@@ -131,65 +137,74 @@ class FileWork:
         return compare(key, *one, *other)
 
     async def _content(self, key: str, version: KeyEntry) -> tuple[KeyEntry, bytes | None]:
-        """A version with its hash, and its bytes if it is small. A removal has none."""
+        """Return the entry of a version, with its hash, and its content.
+
+        The content is None if the version is too large to compare line by line, and empty for a tombstone.
+        """
         if version.removed:
             return version, b""
-        facts = await self._inspect(key, version.version)
+        detail = await self._inspect(key, version.version)
         if version.size > TEXT_BYTES_MAX:
-            return facts.entry, None
-        return facts.entry, await self.bridge.source.ask(lambda client: client.retrieve(key, version=version.version))
+            return detail.entry, None
+        return detail.entry, await self.bridge.source.ask(lambda client: client.retrieve(key, version=version.version))
 
     async def share(self, key: str) -> str:
-        """A link with which anybody can download this file for 7 days; empty: there is none."""
-        from dfs_core.gateway.share_links import advice, link_to  # imported here: few sessions make links
+        """Return a presigned URL from which anyone can download the file for 7 days, or "" after reporting an error."""
+        from dfs_core.gateway.share_links import advice, link_to  # imported here: few sessions share files
 
-        with self.bridge.doing(f"dfs-core share {shell_word(key)}", f"{key} was not shared") as doing:
+        with self.bridge.doing(f"dfs-core share {shell_word(key)}", f"{key} was not shared") as action:
             link = await self.bridge.source.ask(lambda client: link_to(client, key))
-            doing.said, doing.outcome = advice(link), "a link was made"
+            action.said, action.outcome = advice(link), "link created"
             return link
         return ""
 
     async def change_of_copies(self, path: str, copies: int) -> str | None:
-        """What another number of copies means for the files of a folder; empty: nothing. None: it is not possible."""
+        """Describe how setting the number of copies of `path` to `copies` would affect existing files.
+
+        Returns "" if it has no effect on them, and None (after logging the error) if the request fails.
+        """
         try:
             return await self.bridge.source.ask(lambda client: change_of_copies(client, path, copies))
         except SourceError as error:
-            self.bridge.note(Level.ERROR, f"The copies of {path} stay as they are: {error}")
+            self.bridge.note(Level.ERROR, f"The number of copies of {path} was not changed: {error}")
         return None
 
     async def set_copies(self, path: str, copies: int) -> None:
-        """Give a folder or a key a number of copies; 0: that of the folder above."""
+        """Set the number of copies of a folder or key. If `copies` is 0, inherit the number from the parent folder."""
         again = f"copies {shell_word(path)} {copies or '--default'}"
-        with self.bridge.doing(f"dfs-core {again}", f"The copies of {path} stay as they are", f":{again}") as doing:
+        with self.bridge.doing(
+            f"dfs-core {again}", f"The number of copies of {path} was not changed", f":{again}"
+        ) as action:
             await self.bridge.source.ask(lambda client: client.set_copies(path, copies))
             self.bridge.receive(CopiesChosen(await self.bridge.source.ask(copies_chosen)))
-            wants = counted(copies, "copy") if copies else "as many copies as the folder above"
-            doing.said = f"{path} now wants {wants}; they are made or deleted in the background"
+            target = counted(copies, "copy") if copies else "as many copies as its parent folder"
+            action.said = f"{path} is now set to {target}; copies are added or removed in the background"
 
     async def verify(self, keys: Sequence[str]) -> None:
-        """Read every copy of these keys again, one key after the other."""
+        """Verify `keys` one at a time by reading all their copies, and report each result."""
         for key in keys:
             self.bridge.note(Level.INFO, f"Verifying {key} ...")
             again = f"verify {shell_word(key)}"
-            with self.bridge.doing(f"dfs-core {again}", f"{key} was not verified", f":{again}") as doing:
-                found = await self.bridge.source.ask(methodcaller("verify", key), wait_s=VERIFY_S)
-                doing.outcome, gravity = verified_words(found)
-                doing.said, doing.failed = f"{key}: {doing.outcome}", bool(gravity)
-                doing.level = {"bad": Level.ERROR, "warn": Level.WARNING}.get(gravity, Level.INFO)
+            with self.bridge.doing(f"dfs-core {again}", f"{key} was not verified", f":{again}") as action:
+                found = await self.bridge.source.ask(methodcaller("verify", key), wait_s=VERIFY_TIMEOUT_S)
+                action.outcome, severity = verified_words(found)
+                action.said, action.failed = f"{key}: {action.outcome}", bool(severity)
+                action.level = {"bad": Level.ERROR, "warn": Level.WARNING}.get(severity, Level.INFO)
 
     async def remove(
         self, keys: Sequence[str], folders: Sequence[str] = (), seen: Mapping[str, int] | None = None
     ) -> None:
-        """Remove keys. `folders`: also what is stored about these folders themselves.
+        """Delete `keys` as one undoable step. For each of `folders`, also delete the entries of its folder metadata.
 
-        `seen`: versions of the keys that are known already; `undo` restores them.
+        `seen` maps keys to the current versions that the caller already knows; the others are looked up. Undo restores
+        these versions.
         """
-        said, one, seen = fmt.listed(keys), len(keys) == 1, {**(seen or {})}
-        again = f":rm {shell_word(keys[0])}" if one else "It was several keys: mark them in Keys (4), then ctrl+d."
-        trouble = f"{said} {'was' if one else 'were'} not removed"
+        names, one, seen = fmt.listed(keys), len(keys) == 1, {**(seen or {})}
+        again = f":rm {shell_word(keys[0])}" if one else "To repeat it, mark the keys in Keys (4), then press ctrl+d."
+        error_prefix = f"{names} {'was' if one else 'were'} not removed"
         with (
-            self.bridge.steps.changes(f"deletion of {said}") as changes,
-            self.bridge.doing(f"dfs-core rm {_quoted(keys)}", trouble, again) as doing,
+            self.bridge.steps.changes(f"deletion of {names}") as changes,
+            self.bridge.doing(f"dfs-core rm {_quoted(keys)}", error_prefix, again) as action,
         ):
             wanted = [*keys]
             for folder in folders:
@@ -202,26 +217,26 @@ class FileWork:
                     group = wanted[start : start + REMOVED_AT_ONCE]
                     done = await self.bridge.source.ask(partial(_remove, keys=group))
                     changes += [{key: removed(seen[key])} for key in done if key in seen]
-                    doing.advance(start + len(group), len(wanted), "removed")
+                    action.advance(start + len(group), len(wanted), "removed")
             except Unanswered:
                 changes += [{key: removed(seen[key])} for key in group if key in seen]
-                doing.trouble = (
-                    f"It is not known whether {said} {'was' if one else 'were'} removed; z restores what was"
+                action.trouble = (
+                    f"It is not known whether {names} {'was' if one else 'were'} removed; z undoes any removal"
                 )
                 raise
             except SourceError:
                 if changes:
-                    doing.trouble = f"Only {len(changes):,} of {said} were removed; z restores them"
+                    action.trouble = f"Only {len(changes):,} of {names} were removed; z restores them"
                 raise
             gone = sum(not is_folder_key(key) for group in changes for key in group)
-            doing.outcome = f"{fmt.plural(gone, 'key')} removed"
-            doing.said = f"{said} {'was' if one else 'were'} already removed"
+            action.outcome = f"{fmt.plural(gone, 'key')} removed"
+            action.said = f"{names} {'was' if one else 'were'} already removed"
             if gone:
-                doing.said = f"Removed {said}; z restores {'it' if one else 'them'}"
+                action.said = f"Removed {names}; z restores {'it' if one else 'them'}"
 
     async def _look_up(self, keys: Sequence[str], seen: dict[str, int]) -> None:
-        """Add the current versions of these keys to `seen`, as far as they exist."""
-        from dfs_core.client.folders.common import each, in_flight  # imported here: the first picture does not need it
+        """Fetch the current version of each of `keys` into `seen`, skipping keys that do not exist."""
+        from dfs_core.client.folders.common import each, in_flight  # imported here for a faster start
 
         async def one(key: str) -> None:
             if version := await self.bridge.source.ask(partial(_current, key=key)):
@@ -230,51 +245,52 @@ class FileWork:
         await in_flight(each(keys), one, AT_ONCE)
 
     async def transfer_keys(self, named: Mapping[str, tuple[str, Sequence[str]]], *, moves: bool) -> None:
-        """Give keys and folders other names. Without `moves`, they keep the old ones too.
+        """Move keys and folders as one undoable step, or copy them if `moves` is false.
 
-        `named`: by the new name, the old one, with all keys of a folder.
+        `named` maps each new name to a pair: the old name, and the keys to move (for a folder, all keys below it).
         """
         did = f"{'move' if moves else 'copy'} of {fmt.listed([old for old, _ in named.values()])}"
         with self.bridge.steps.changes(did) as changes:
             await asyncio.gather(*(self._transfer(new, *old, moves, changes) for new, old in named.items()))
 
     async def _transfer(self, new: str, old: str, keys: Sequence[str], moves: bool, changes: list[Group]) -> None:
-        """Add what was done to `changes`, also if some keys fail."""
+        """Move or copy one key or folder. Append each completed change to `changes`, even if other keys fail."""
         folder = old.endswith("/")
-        verb, did = ("mv", "moved") if moves else ("cp", "copied")
-        line = f"dfs-core {verb} {'-r ' * folder}{shell_word(old.rstrip('/'))} {shell_word(new)}"
+        command, did = ("mv", "moved") if moves else ("cp", "copied")
+        line = f"dfs-core {command} {'-r ' * folder}{shell_word(old.rstrip('/'))} {shell_word(new)}"
         with self.bridge.doing(
-            line, f"{old} was not {did}", f":{verb} {shell_word(old)} to {shell_word(new)}"
-        ) as doing:
+            line, f"{old} was not {did}", f":{command} {shell_word(old)} to {shell_word(new)}"
+        ) as action:
             if not new or f"{new}/".startswith(old if folder else f"{old}/") or f"{new}/" == old:
-                raise SourceError("the new name is the same, or lies below it")
+                raise SourceError("the destination is the source itself or is inside it")
             names = [*keys, *(await self._folder_entries(old))] if folder else [old]
-            begun: dict[str, int] = {}  # names without an answer, and the version that a move removes
+            unanswered: dict[str, int] = {}  # keys whose request is unanswered, with the version that a move removes
 
             async def one(client: Client, name: str) -> None:
                 target = f"{new}/{name.removeprefix(old)}" if folder else new
-                over = await _current(client, target)
-                begun[name] = await _current(client, name) if moves else 0
+                replaced = await _current(client, target)
+                unanswered[name] = await _current(client, name) if moves else 0
                 stored = await (client.move if moves else client.copy)(name, target)
-                before = begun.pop(name)
+                before = unanswered.pop(name)
                 changes.append({name: removed(before)} if moves else {})
-                changes[-1][target] = made(stored.version, over)
+                changes[-1][target] = made(stored.version, replaced)
 
             try:
-                await with_each(self.bridge, doing, did, names, one)
+                await with_each(self.bridge, action, did, names, one)
             except Unanswered:
-                changes += [{name: removed(version)} for name, version in begun.items() if version]
-                if begun:
+                changes += [{name: removed(version)} for name, version in unanswered.items() if version]
+                if unanswered:
                     then = "z restores the old name and leaves the new one" if moves else "z does not remove the copy"
-                    doing.trouble = f"It is not known whether {old} was {did} to {new}; {then}"
+                    action.trouble = f"It is not known whether {old} was {did} to {new}; {then}"
                 raise
-            doing.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
-            doing.said = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
+            action.outcome = f"{fmt.plural(len(keys), 'key')} {did}"
+            action.said = f"{did.capitalize()} {old} to {new}{'/' * folder}; z undoes it"
 
     async def _folder_entries(self, folder: str, past: Past | None = None) -> dict[str, int]:
-        """The keys below `folder` that only store permissions of folders, or that a folder is empty, with versions.
+        """Return the folder entries below `folder`, as a mapping from key to version.
 
-        `past`: those of that moment; the version 0 stands for one that was removed since.
+        A folder entry is a key that only records a folder's permissions, or that an empty folder exists. With `past`,
+        return the entries in that listing; for a listing of deleted keys, all versions are 0.
         """
         found: dict[str, int] = {}
         after, deleted = folder, past is not None and past.deleted
@@ -287,55 +303,58 @@ class FileWork:
         return found
 
     async def restore(self, key: str, version: int) -> bool:
-        """Make an older version the current one; 0 undoes the removal of a key. True if it worked."""
+        """Make an older version of `key` current again, or undelete it if `version` is 0. Return True on success."""
         line = f"dfs-core restore {shell_word(key)}" + (f" --version {version}" if version else "")
-        again = "z and Z go back and forth; h on a key in Keys (4) restores any version."
+        again = "z undoes and Z redoes; h on a key in Keys (4) restores any version."
         with (
             self.bridge.steps.changes(f"restore of {key}") as changes,
-            self.bridge.doing(line, f"{key} was not restored", again) as doing,
+            self.bridge.doing(line, f"{key} was not restored", again) as action,
         ):
-            over = await self.bridge.source.ask(partial(_current, key=key))
+            replaced = await self.bridge.source.ask(partial(_current, key=key))
             try:
                 stored = await self.bridge.source.ask(lambda client: client.restore(key, version))
             except Unanswered:
-                doing.trouble = f"It is not known whether {key} was restored; z does not undo that"
+                action.trouble = f"It is not known whether {key} was restored; z does not undo that"
                 raise
-            changes.append({key: made(stored.version, over)})
-            doing.outcome = f"version #{stored.version}"
-            doing.said = f"Restored {f'version #{version} of ' if version else ''}{key}; z undoes it"
-        return not doing.failed
+            changes.append({key: made(stored.version, replaced)})
+            action.outcome = f"version #{stored.version}"
+            action.said = f"Restored {f'version #{version} of ' if version else ''}{key}; z undoes it"
+        return not action.failed
 
     async def bring_back(self, keys: Sequence[str], folders: Sequence[str], past: Past) -> None:
-        """Make the versions in `past` the current ones again. `folders`: also what was stored about these folders."""
-        said = fmt.listed(keys)
-        wanted = {key: past.keys.entries[key].version for key in keys}  # 0: undo the removal
+        """Restore `keys` to their versions in the listing `past`, as one undoable step.
+
+        For each of `folders`, also restore the entries of its folder metadata.
+        """
+        names = fmt.listed(keys)
+        wanted = {key: past.keys.entries[key].version for key in keys}  # version 0 means undelete
         line = f"dfs-core restore {_quoted(keys)}"
-        again = "z and Z go back and forth; a and d in Keys (4) show the past and what was deleted."
+        again = "z undoes and Z redoes; in Keys (4), press a for past keys or d for deleted ones."
         with (
-            self.bridge.steps.changes(f"restore of {said}") as changes,
-            self.bridge.doing(line, f"Not all of {said} was restored", again) as doing,
+            self.bridge.steps.changes(f"restore of {names}") as changes,
+            self.bridge.doing(line, f"Not all of {names} was restored", again) as action,
         ):
             for folder in folders:
                 wanted |= await self._folder_entries(folder, past)
 
             async def one(client: Client, key: str) -> None:
-                over = await _current(client, key)
-                if over != wanted[key] if wanted[key] else not over:
+                replaced = await _current(client, key)
+                if replaced != wanted[key] if wanted[key] else not replaced:
                     stored = await client.restore(key, wanted[key])
-                    changes.append({key: made(stored.version, over)})
+                    changes.append({key: made(stored.version, replaced)})
 
             try:
-                await with_each(self.bridge, doing, "restored", [*wanted], one)
+                await with_each(self.bridge, action, "restored", [*wanted], one)
             except Unanswered:
-                doing.trouble = f"It is not known whether all of {said} was restored; press R again to find out"
+                action.trouble = f"It is not known whether all of {names} was restored; press R again to find out"
                 raise
             finally:
                 if past.deleted:
                     gone = [KeyRemoved(key) for group in changes for key in group]
                     past.keys.apply(gone, self.bridge.wall())
                     past.keys.settle(self.bridge.wall())
-            doing.outcome = f"{fmt.plural(len(keys), 'key')} restored"
-            doing.said = f"Restored {said}; z undoes it" if changes else f"Nothing to restore: {said} did not change"
+            action.outcome = f"{fmt.plural(len(keys), 'key')} restored"
+            action.said = f"Restored {names}; z undoes it" if changes else f"Nothing to restore: {names} did not change"
 
 
 async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
@@ -343,20 +362,20 @@ async def _keys_after(client: Client, after: str, at_s: float) -> KeyPage:
 
 
 async def _deleted_after(client: Client, after: str, at_s: float) -> KeyPage:
-    """Deleted keys, each with its last version and the time of its deletion."""
+    """Return the page of deleted keys that follows the key `after`, each with its last version and deletion time."""
     page = await client.page_keys(after=after, removed=True)
     found: dict[str, KeyEntry] = {}
 
     async def look_up(removal: KeyEntry) -> None:
-        with suppress(NotFound):  # only the removal is left
-            older = (await client.page_history(removal.key, removal.version, OLDER_READ)).entries
+        with suppress(NotFound):  # only the tombstone is left
+            older = (await client.page_history(removal.key, removal.version, HISTORY_DEPTH)).entries
             last = next((entry for entry in older if not entry.removed), None)
             if last is not None:
                 found[removal.key] = replace(last, stored_ms=removal.stored_ms, copies=-1)
 
-    from dfs_core.client.folders.common import each, in_flight  # imported here: the first picture does not need it
+    from dfs_core.client.folders.common import each, in_flight  # imported here for a faster start
 
-    removals = [entry for entry in page.entries if entry.removed]  # an older node lists the current keys
+    removals = [entry for entry in page.entries if entry.removed]  # an older node returns the current keys instead
     await in_flight(each(removals), look_up, AT_ONCE)
     return KeyPage([found[entry.key] for entry in removals if entry.key in found], page.after, page.stale)
 
@@ -370,7 +389,7 @@ async def _folders_after(client: Client, folder: str, after: str, past: Past | N
 
 
 async def _current(client: Client, key: str) -> int:
-    """The number of the key's current version; 0: it has none."""
+    """Return the number of the current version of `key`, or 0 if the key does not exist or is deleted."""
     try:
         newest = (await client.page_history(key, limit=1)).entries[0]
     except NotFound:

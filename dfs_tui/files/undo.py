@@ -1,6 +1,6 @@
-"""What was done to keys, and how it is taken back without touching what somebody else has stored since.
+"""Undo and redo for changes to keys, without overwriting anything that another client has stored since.
 
-Every change names the version that must be current (`expects`), so a node refuses it if the key has another one.
+Every request names the version that must be current (`expects`), so the node rejects it if the key has changed.
 """
 
 from __future__ import annotations
@@ -20,18 +20,19 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge, RunningAction
 
 UNDO_MAX = 20
-AT_ONCE = 256  # requests: the log decides that many together
-TOLD_EVERY = 100  # keys after which an action on many tells how far it is
-KEPT_NAMED = 20  # keys that an undo has left as they are; more are only counted
+AT_ONCE = 256  # concurrent requests; the log commits this many in one batch
+TOLD_EVERY = 100  # a bulk action reports its progress after every this many keys
+KEPT_NAMED = 20  # keys listed by name when an undo skips some; the rest are only counted
 Item = TypeVar("Item")
 
 
 class Change(NamedTuple):
-    """What an action did to one key.
+    """The effect of an action on one key, in terms of version numbers.
 
-    `by`: the version that it made; for a removal, the one that was current when it began. `now`: the version that the
-    key has since then, which is another one after a later step was undone; 0: it is removed. `over`: the version that
-    was current before the action made its own; 0: there was none.
+    - `by` is the version that the action created or, for a removal, the version that was current when it began.
+    - `now` is the version that an undo expects to be current, or 0 if the key is removed. It changes when a later step
+      is undone, because that restores the content as a new version.
+    - `over` is the version that the action replaced, or 0 if there was none.
     """
 
     by: int
@@ -40,20 +41,20 @@ class Change(NamedTuple):
 
 
 def made(version: int, over: int = 0) -> Change:
-    """The action made this version, and replaced the version `over`."""
+    """Return the `Change` of an action that created `version`, replacing the version `over` (0 for a new key)."""
     return Change(version, version, over)
 
 
 def removed(version: int) -> Change:
-    """The action removed this version."""
+    """Return the `Change` of an action that removed a key whose current version was `version`."""
     return Change(version, 0)
 
 
-Group = dict[str, Change]  # keys that changed together
+Group = dict[str, Change]  # changes that are undone together, such as the source and destination of a move
 
 
 class Step(NamedTuple):
-    """Something to undo. `did`: what was done, as in "move of a.txt"."""
+    """One entry of the undo or redo stack. `description` names the action in messages, as in "move of a.txt"."""
 
     did: str
     changes: Sequence[Group]
@@ -64,73 +65,81 @@ class Step(NamedTuple):
 
     @property
     def only_made(self) -> bool:
-        """Did it make keys that would be gone without it, and no other name of them?"""
+        """Whether reverting this step would delete a file: it created a new key, and not by moving another key."""
         return any(all(change.now and not change.over for change in group.values()) for group in self.changes)
 
 
 class Reversal:
-    """A step that is taken back. `changes` is the step in the other direction."""
+    """Reverts the changes of one `Step`, and collects in `changes` the step that would apply them again."""
 
     def __init__(self) -> None:
         self.changes: list[Group] = []
-        self.kept: list[str] = []  # keys that somebody has changed since then, and that stay as they are
-        self.copied: dict[tuple[str, int], int] = {}  # by key and version: the new version with the same content
+        self.kept: list[str] = []  # keys that were skipped because they have changed since the step
+        self.copied: dict[tuple[str, int], int] = {}  # (key, version) -> the new version that restored its content
 
     async def take_back(self, client: Client, group: Group) -> None:
-        """Give the keys of a group what they had before. What needs no other try leaves `group`.
+        """Restore the keys of `group` to their state before the step.
 
-        If one of them was changed since then, all stay as they are. NotFound: a removed version is no longer kept.
+        Keys are removed from `group` as they are finished, so it ends up holding only those that need a retry. If any
+        key has changed since the step, the whole group is skipped. Raises NotFound if a version that must be restored
+        is no longer kept.
         """
         try:
             plan = await self._plan(client, group)
-        except NotFound:  # trying again is no use
+        except NotFound:  # a retry cannot succeed
             group.clear()
             raise
-        since: Group = {}
-        self.changes.append(since)
-        # Files come back before others go, so what was moved has a name at any moment.
+        inverse: Group = {}
+        self.changes.append(inverse)
+        # Restore keys before removing others, so that a moved file exists under some name at all times.
         for key, before in sorted(plan, key=lambda planned: planned[1] is None):
-            if before is None:  # noted first: if the answer is lost, the other direction looks whether it is removed
-                since[key] = removed(group[key].now)
+            # Record the removal in advance. If the response is lost, the opposite step checks whether it happened.
+            if before is None:
+                inverse[key] = removed(group[key].now)
             try:
-                since[key] = await _put_back(client, key, before, group[key].now)
+                inverse[key] = await _revert_key(client, key, before, group[key].now)
             except VersionChanged:
                 self.kept.append(key)
-                # The others stay, too, in both directions: one of them may have the only name of what was moved.
+                # Skip the group's other keys too, for both undo and redo: one of them may be the only remaining name of
+                # a moved file.
                 group.clear()
-                since.clear()
+                inverse.clear()
                 return
             if before is not None:
-                self.copied[key, before.version] = since[key].now
+                self.copied[key, before.version] = inverse[key].now
             del group[key]
 
     async def _plan(self, client: Client, group: Group) -> list[tuple[str, KeyEntry | None]]:
-        """The keys to change, and what they had before. The others leave `group`."""
+        """Return the keys of `group` that need reverting, each with the entry to restore (None to remove the key).
+
+        Keys that need no change are removed from `group`. If any key has changed since the step, `group` is emptied and
+        the result is empty.
+        """
         plan: list[tuple[str, KeyEntry | None]] = []
-        kept: list[str] = []
+        skipped: list[str] = []
         for key, change in [*group.items()]:
             entries = await _history(client, key, change.by)
             current = 0 if entries[0].removed else entries[0].version
             if current == change.by and not change.now:
-                del group[key]  # the removal was not answered, and did not happen
+                del group[key]  # the removal got no response, and did not take effect
                 continue
             before = await _with_hash(client, _before(key, entries, change))
             if current == change.now:
                 plan.append((key, before))
-            elif await _is_back(client, entries[0], before):
-                del group[key]  # an earlier try did this, and its answer was lost
+            elif await _is_reverted(client, entries[0], before):
+                del group[key]  # an earlier attempt reverted this key, but its response was lost
                 if before is not None:
                     self.copied[key, before.version] = entries[0].version
             else:
-                kept.append(key)
-        if kept:
-            self.kept += kept
+                skipped.append(key)
+        if skipped:
+            self.kept += skipped
             group.clear()
             return []
         return plan
 
     def renumber(self, steps: Sequence[Step]) -> None:
-        """Let earlier steps expect the versions that now stand for those that they left."""
+        """Update the earlier `steps` to expect the new version numbers under which this reversal restored content."""
         for step in steps:
             for group in step.changes:
                 for key, change in group.items():
@@ -138,7 +147,10 @@ class Reversal:
 
 
 async def _history(client: Client, key: str, down_to: int) -> list[KeyEntry]:
-    """The versions of a key, newest first, to the first one below `down_to`. NotFound: it never existed."""
+    """Return the versions of `key`, newest first, at least as far back as the first one older than `down_to`.
+
+    Raises NotFound if the key has no history.
+    """
     page = await client.page_history(key)
     entries = [*page.entries]
     while page.before and entries[-1].version >= down_to:
@@ -148,13 +160,17 @@ async def _history(client: Client, key: str, down_to: int) -> list[KeyEntry]:
 
 
 def _before(key: str, entries: Sequence[KeyEntry], change: Change) -> KeyEntry | None:
-    """What the key had before a change. None: it did not exist."""
+    """Return the version that `key` had before `change`, or None if the key did not exist then.
+
+    `entries` is the key's history, newest first. Raises NotFound if that version is no longer kept.
+    """
     if change.now:
         found = next((entry for entry in entries if entry.version < change.by), None)
         if change.over and (found is None or found.version < change.over):
             raise NotFound(f"the version of {key} that was replaced is no longer kept")
         return None if found is None or found.removed else found
-    # The first removal is the one of the step. Others may have stored and removed the key again since then.
+    # The step's tombstone is the first one after `change.by`. Other clients may have stored and removed the key again
+    # since then.
     later = [at for at, entry in enumerate(entries) if entry.removed and entry.version > change.by]
     under = entries[later[-1] + 1 :] if later else ()
     if not under or under[0].version < change.by:
@@ -163,7 +179,7 @@ def _before(key: str, entries: Sequence[KeyEntry], change: Change) -> KeyEntry |
 
 
 async def _with_hash(client: Client, entry: KeyEntry | None) -> KeyEntry | None:
-    """The entry with its hash and attributes."""
+    """Fetch `entry` again with its hash and attributes. Raises NotFound if that version is no longer kept."""
     if entry is None:
         return None
     page = await client.page_history(entry.key, entry.version + 1, 1, hashes=True)
@@ -172,8 +188,8 @@ async def _with_hash(client: Client, entry: KeyEntry | None) -> KeyEntry | None:
     return page.entries[0]
 
 
-async def _is_back(client: Client, newest: KeyEntry, before: KeyEntry | None) -> bool:
-    """Does the key have again what it had before?"""
+async def _is_reverted(client: Client, newest: KeyEntry, before: KeyEntry | None) -> bool:
+    """Return whether the key's `newest` version already matches `before` (None if the key should not exist)."""
     if before is None or newest.removed:
         return before is None and newest.removed
     found = await _with_hash(client, newest)
@@ -181,18 +197,21 @@ async def _is_back(client: Client, newest: KeyEntry, before: KeyEntry | None) ->
 
 
 def _content(entry: KeyEntry) -> tuple[object, ...]:
-    """What `_put_back` restores of a version."""
+    """Return the properties of a version that `_revert_key` restores, for comparing two versions."""
     return entry.hash, entry.attributes, entry.mode, entry.mtime_ns
 
 
-async def _put_back(client: Client, key: str, before: KeyEntry | None, now: int) -> Change:
-    """VersionChanged: the key's current version is not `now` (0: there is none)."""
+async def _revert_key(client: Client, key: str, before: KeyEntry | None, now: int) -> Change:
+    """Make the content of `before` the current version of `key`, or remove the key if `before` is None.
+
+    Raises VersionChanged unless the key's current version is `now` (0 if the key must not exist).
+    """
     if before is None:
-        from dfs_core.client.folders.remove import Remover  # imported here: the first picture does not need it
+        from dfs_core.client.folders.remove import Remover  # imported here for a faster start
 
         await Remover(client).remove(key, now)
         return removed(now)
-    # A copy has no `expects`, but a file that is composed of one version is the same.
+    # `copy` has no `expects` parameter, but composing a file from a single version has the same effect.
     stored = await client.compose(
         before.key,
         FileVersion(before.key, before.version),
@@ -205,39 +224,44 @@ async def _put_back(client: Client, key: str, before: KeyEntry | None, now: int)
 
 
 class Steps:
-    """What was done to the keys of one cluster. It can be undone while the dashboard is open, and later from the
-    history of each key.
+    """The undo and redo stacks for the changes that this dashboard has made to the keys of one cluster.
+
+    The stacks are lost when the dashboard exits. After that, older versions can still be restored from each key's
+    history.
     """
 
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
         self._steps: list[Step] = []
         self._undone: list[Step] = []
-        self._changing: list[str] = []
+        self._running: list[str] = []
 
     @property
     def changing(self) -> str:
-        """Which change of keys is running, as a sentence; empty: none."""
-        return self._changing[0] if self._changing else ""
+        """A message that names a change to keys that is still running, or "" if there is none."""
+        return self._running[0] if self._running else ""
 
     @contextmanager
-    def runs(self, said: str) -> Iterator[None]:
-        self._changing.append(said)
+    def runs(self, message: str) -> Iterator[None]:
+        self._running.append(message)
         try:
             yield
         finally:
-            self._changing.remove(said)
+            self._running.remove(message)
 
     @contextmanager
-    def changes(self, did: str) -> Iterator[list[Group]]:
-        """What an action does to keys. `did`: as in a `Step`. What is done can be undone, also if the rest fails."""
+    def changes(self, description: str) -> Iterator[list[Group]]:
+        """Record an action as one undoable step. The `with` block appends its changes to the yielded list.
+
+        The changes made so far can be undone even if the block fails. `description` names the action in messages.
+        """
         done: list[Group] = []
-        with self.runs(f"The {did} still runs; z undoes it afterwards."):
+        with self.runs(f"The {description} is still running; press z when it is done."):
             try:
                 yield done
             finally:
                 if done:
-                    self.did(Step(did, done))
+                    self.did(Step(description, done))
 
     def did(self, step: Step) -> None:
         self._steps.append(step)
@@ -245,50 +269,59 @@ class Steps:
         self._undone.clear()
 
     def next_undo(self) -> tuple[str, ...]:
-        """The keys that `undo` would change."""
+        """Return the keys that `undo` would change, or an empty tuple if there is nothing to undo."""
         return self._steps[-1].keys if self._steps else ()
 
     def next_redo(self) -> Step | None:
-        """The step that `redo` would repeat."""
+        """Return the step that `redo` would repeat, or None if there is nothing to redo."""
         return self._undone[-1] if self._undone else None
 
-    def stored(self, said: str, made: Mapping[str, int], over: Mapping[str, int] = MappingProxyType({})) -> None:
-        """Let `undo` take back these versions. `over`: those that were current before them."""
-        self.did(Step(f"store of {said}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()]))
-        self.bridge.note(Level.INFO, f"{said} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
+    def stored(self, names: str, made: Mapping[str, int], over: Mapping[str, int] = MappingProxyType({})) -> None:
+        """Record a finished upload as an undoable step, and tell the user.
+
+        `names` describes the files in messages. `made` maps the keys to their new versions, and `over` to the versions
+        that they replaced.
+        """
+        self.did(Step(f"upload of {names}", [{key: Change(now, now, over.get(key, 0))} for key, now in made.items()]))
+        self.bridge.note(Level.INFO, f"{names} {'is' if len(made) == 1 else 'are'} stored; z undoes it")
 
     async def undo(self) -> None:
-        """Take back the last step. What failed, but may work once more nodes answer, is still the last step then."""
-        await self._revert(self._steps, self._undone, ":undo", "Undid the {}", "; Z does it again")
+        """Undo the last step. Changes that fail but can be retried, as when nodes are offline, stay on the stack."""
+        await self._revert(self._steps, self._undone, ":undo", "Undid the {}", "; Z redoes it")
 
     async def redo(self, step: Step | None = None) -> None:
-        """Do again what `undo` took back. No data is sent. `step`: only if it is the next one."""
-        if step is not None and self.next_redo() is not step:
-            self.bridge.note(Level.WARNING, f"The {step.did} was not done again: something else was changed meanwhile")
-            return
-        await self._revert(self._undone, self._steps, ":redo", "Did the {} again", "; z undoes it")
+        """Redo the step that was undone last, without uploading any data.
 
-    async def _revert(self, steps: list[Step], others: list[Step], line: str, said: str, then: str) -> None:
-        """Give the keys of the last step what they had before it, which is a step in the other direction.
-
-        Only one runs at a time: the next would expect versions that this one replaces.
+        If `step` is given and is no longer the next one to redo, only log a warning.
         """
-        if self.changing or not steps:  # the key was pressed again before the first one began
-            self.bridge.note(Level.WARNING, self.changing or "Nothing is left to undo or to do again")
+        if step is not None and self.next_redo() is not step:
+            self.bridge.note(Level.WARNING, f"The {step.did} was not redone: another change was made in the meantime")
+            return
+        await self._revert(self._undone, self._steps, ":redo", "Redid the {}", "; z undoes it")
+
+    async def _revert(self, steps: list[Step], others: list[Step], line: str, message: str, hint: str) -> None:
+        """Pop the last step from the stack `steps`, revert it, and push the opposite step onto the stack `others`.
+
+        Only one reversal runs at a time, because the next one would expect versions that this one replaces.
+        """
+        if self.changing or not steps:  # the user pressed the shortcut again before the first task had started
+            self.bridge.note(Level.WARNING, self.changing or "Nothing is left to undo or redo")
             return
         step, reversal = steps.pop(), Reversal()
-        did = "undone" if steps is self._steps else "done again"
+        did = "undone" if steps is self._steps else "redone"
         with (
             self.runs(f"The {step.did} is still being {did}."),
-            self.bridge.doing(line, f"The {step.did} was not {did}") as doing,
+            self.bridge.doing(line, f"The {step.did} was not {did}") as action,
         ):
             try:
-                await with_each(self.bridge, doing, did, step.changes, reversal.take_back)
+                await with_each(self.bridge, action, did, step.changes, reversal.take_back)
             except SourceError as error:
                 if isinstance(error, Unanswered):
-                    doing.trouble = f"It is not known whether the {step.did} was {did}; press the key again to find out"
+                    action.trouble = (
+                        f"It is not known whether the {step.did} was {did}; press the key again to find out"
+                    )
                 if reversal.kept:
-                    self.bridge.note(Level.WARNING, _kept(reversal.kept))
+                    self.bridge.note(Level.WARNING, _skipped_message(reversal.kept))
                 raise
             finally:
                 reversal.renumber(steps)
@@ -297,28 +330,29 @@ class Steps:
                 if left := [group for group in step.changes if group]:
                     steps.append(step._replace(changes=left))
             if reversal.kept and not done and not reversal.copied:
-                raise SourceError(_kept(reversal.kept))
-            doing.outcome = said.format(step.did)
+                raise SourceError(_skipped_message(reversal.kept))
+            action.outcome = message.format(step.did)
             if reversal.kept:
-                doing.level = Level.WARNING
-                doing.outcome += f", in part: {_kept(reversal.kept)}"
-            doing.said = doing.outcome + then * bool(done)
+                action.level = Level.WARNING
+                action.outcome += f", in part: {_skipped_message(reversal.kept)}"
+            action.said = action.outcome + hint * bool(done)
             if not done and not reversal.kept:
-                doing.said = f"The {step.did} needs no change: all is already as it would be"
+                action.said = f"The {step.did} needs no change: its keys are already in the intended state"
 
 
 async def with_each(
     bridge: Bridge,
-    doing: RunningAction,
+    action: RunningAction,
     did: str,
     items: Sequence[Item],
     act: Callable[[Client, Item], Awaitable[object]],
 ) -> None:
-    """Do this with all items, many at once. SourceError: some have failed; the others are `did`.
+    """Run `act` concurrently for all `items` and report the progress. `did` is its verb, such as "moved".
 
-    Unanswered: of some, the outcome is not known.
+    All items are attempted even if some fail. Afterwards, raises Unanswered if the outcome of any is unknown, or else
+    SourceError if any has failed.
     """
-    from dfs_core.client.folders.common import each, in_flight  # imported here: the first picture does not need it
+    from dfs_core.client.folders.common import each, in_flight  # imported here for a faster start
 
     failed: list[str] = []
     done, kind = 0, SourceError
@@ -332,7 +366,7 @@ async def with_each(
             kind = Unanswered if isinstance(error, Unanswered) else kind
         done += 1
         if done % TOLD_EVERY == 0:
-            doing.advance(done, len(items), did)
+            action.advance(done, len(items), did)
 
     await in_flight(each(items), one, AT_ONCE)
     if failed:
@@ -341,9 +375,9 @@ async def with_each(
         raise kind(f"{f'{len(failed)} of {len(items)}: ' if len(items) > 1 else ''}{failed[0]}")
 
 
-def _kept(keys: Sequence[str]) -> str:
-    """That an undo has left these keys as they are."""
+def _skipped_message(keys: Sequence[str]) -> str:
+    """Return the message that an undo or redo has skipped `keys` because they have changed since the step."""
     if len(keys) == 1:
-        return f"{keys[0]} was changed since then and stays as it is"
+        return f"{keys[0]} has changed since then and was skipped"
     more = [f"{len(keys) - KEPT_NAMED:,} more"] if len(keys) > KEPT_NAMED else []
-    return f"{fmt.named([*keys[:KEPT_NAMED], *more])} were changed since then and stay as they are"
+    return f"{fmt.named([*keys[:KEPT_NAMED], *more])} have changed since then and were skipped"

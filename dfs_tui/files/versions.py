@@ -1,4 +1,4 @@
-"""The versions of a key, and the differences between two of them."""
+"""Render the list of a key's versions, and compare two versions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
 
 def version_columns(versions: Iterable[KeyEntry]) -> tuple[Column, ...]:
-    """Wide enough for all ids, which are long after a recovery."""
+    """Return the columns of the version list. The ID column fits the longest id; ids are long after a recovery."""
     return (
         Column("stored", "STORED", 19),
         Column("size", "SIZE", 9, align="right"),
@@ -24,7 +24,7 @@ def version_columns(versions: Iterable[KeyEntry]) -> tuple[Column, ...]:
 
 
 def version_cells(version: KeyEntry, names: Mapping[str, str], glyphs: Glyphs, *, current: bool) -> Row:
-    """One row. `names`: node names by id."""
+    """Return the cells of one row of the version list. `names` maps node ids to node names."""
     what: Cell = ()
     if version.removed:
         what = cell(f"{glyphs.down} removed", "warn")
@@ -44,7 +44,11 @@ LINES_MAX = 2000
 
 
 class Comparison(msgspec.Struct, frozen=True):
-    """`text` is None if the content was not compared line by line; then `why` has the reason."""
+    """The result of comparing two versions of a key.
+
+    `text` holds the lines of a unified diff, or is None if the contents were not compared line by line. `why` explains
+    a missing or truncated diff.
+    """
 
     key: str
     old: KeyEntry
@@ -54,12 +58,15 @@ class Comparison(msgspec.Struct, frozen=True):
 
     @property
     def same(self) -> bool:
-        """Do both have the same content? False if unknown."""
+        """Whether both versions have the same content; False if their hashes are unknown."""
         return bool(self.old.hash) and self.old.hash == self.new.hash
 
 
 def compare(key: str, old: KeyEntry, before: bytes | None, new: KeyEntry, after: bytes | None) -> Comparison:
-    """`before` and `after` are None if the content was not read. That of a removal is empty."""
+    """Compare two versions of `key`, with a line-by-line diff if both are text.
+
+    `before` and `after` are the contents of `old` and `new`: None if too large to read, and empty for a tombstone.
+    """
     if before is None or after is None:
         return Comparison(key, old, new, None, f"longer than {fmt.size(TEXT_BYTES_MAX)}: not compared line by line")
     try:
@@ -69,11 +76,13 @@ def compare(key: str, old: KeyEntry, before: bytes | None, new: KeyEntry, after:
     if any("\0" in line for line in (*old_lines, *new_lines)):
         return Comparison(key, old, new, None, "not text: not compared line by line")
     found = list(difflib.unified_diff(old_lines, new_lines, n=3, lineterm=""))[2:]
-    return Comparison(key, old, new, tuple(found[:LINES_MAX]), "" if len(found) <= LINES_MAX else "cut off here")
+    return Comparison(
+        key, old, new, tuple(found[:LINES_MAX]), "" if len(found) <= LINES_MAX else "the diff is truncated"
+    )
 
 
 def comparison_lines(found: Comparison, glyphs_into: str) -> list[Cell]:
-    """The properties of both versions, then the lines that differ."""
+    """Render a comparison: the properties of both versions side by side, followed by the diff."""
     old, new = found.old, found.new
     lines: list[Cell] = [
         _pair("id", [f"#{old.version}", f"#{new.version}"], glyphs_into),
@@ -83,11 +92,11 @@ def comparison_lines(found: Comparison, glyphs_into: str) -> list[Cell]:
         (),
     ]
     if found.same:
-        return [*lines, cell("The same content, to the last byte.", "good")]
+        return [*lines, cell("The contents are identical.", "good")]
     change = new.size - old.size
     if not (old.removed or new.removed):
-        said = f"{fmt.size(abs(change))} {'more' if change > 0 else 'less'}" if change else "the same size"
-        lines.append(cell(f"The content differs; {said}.", "warn"))
+        size_change = f"{fmt.size(abs(change))} {'more' if change > 0 else 'less'}" if change else "the same size"
+        lines.append(cell(f"The content differs; {size_change}.", "warn"))
     if found.why:
         lines.append(cell(found.why, "dim"))
     return [*lines, (), *(_changed(line) for line in found.text)] if found.text is not None else lines

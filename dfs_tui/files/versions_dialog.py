@@ -1,4 +1,4 @@
-"""The versions of one key: look at them, compare two, make one current, retrieve one."""
+"""The history dialog, which lists the versions of a key and lets the user compare, restore or retrieve them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _FRAME_LINES = 5  # the frame, the heading and the two lines below the versions
 
 
 class VersionRequest(msgspec.Struct, frozen=True):
-    """What to do with a version: `restore`, `retrieve`, or `compare` it with another one."""
+    """The user's choice in the history dialog. `what` is "restore", "retrieve" or "compare" (with `other`)."""
 
     what: str
     version: KeyEntry
@@ -27,7 +27,11 @@ class VersionRequest(msgspec.Struct, frozen=True):
 
 
 class VersionsDialog(ListDialog[VersionRequest]):
-    """Newest first. Space marks the version to compare with; without a mark it is the next older one."""
+    """A dialog that lists the versions of a key, newest first.
+
+    Space marks the version to compare with. If none is marked, the selected version is compared with the next older
+    one.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("space", "mark", show=False),
@@ -46,7 +50,7 @@ class VersionsDialog(ListDialog[VersionRequest]):
         super().__init__(f"History of {key}", table, glyphs, below=self._below, keys="")
         self._versions = {str(version.version): version for version in versions}
         self._names, self._chosen = names, str(chosen)
-        self._marked = table.marked = set[str]()  # at most one
+        self._marked = table.marked = set[str]()  # holds at most one row
 
     def on_mount(self) -> None:
         current = next(iter(self._versions), "")
@@ -56,10 +60,10 @@ class VersionsDialog(ListDialog[VersionRequest]):
         )
         self.table.select(self._chosen)
         self.box.styles.height = len(self._versions) + _FRAME_LINES
-        self._say("")
+        self._show_footer("")
 
     def action_mark(self) -> None:
-        """Mark the version to compare with. Only one has the mark."""
+        """Mark the version under the cursor as the one to compare with, or unmark it. Any other mark is cleared."""
         row = self.table.cursor_id
         wanted = {row} - self._marked
         self._marked.clear()
@@ -70,23 +74,26 @@ class VersionsDialog(ListDialog[VersionRequest]):
         self.action_wish("compare")
 
     def action_wish(self, what: str) -> None:
-        """Close with a request, or say why it is not possible."""
+        """Close the dialog with a request to compare, restore or retrieve the selected version.
+
+        If `what` is not possible for this version, show the reason and stay open.
+        """
         row = self.table.cursor_id
         version = self._versions[row]
         rows = list(self._versions)
         if what == "compare":
             marked = next(iter(self._marked), "") or next(iter(rows[rows.index(row) + 1 :]), "")
             if not marked or marked == row:
-                self._say("There is no other version to compare it with; space marks one.")
+                self._show_footer("There is no other version to compare it with; space marks one.")
                 return
             self.dismiss(VersionRequest(what, version, self._versions[marked]))
         elif version.removed:
-            self._say("This is a removal; choose a version below it.")
+            self._show_footer("This entry is a deletion and has no content; choose an older version.")
         elif what == "restore" and row == rows[0]:
-            self._say("This is the current version already.")
+            self._show_footer("This is already the current version.")
         else:
             self.dismiss(VersionRequest(what, version))
 
-    def _say(self, trouble: str) -> None:
+    def _show_footer(self, warning: str) -> None:
         buttons = [("c", "Compare"), ("space", "compare with"), ("R", "Restore"), ("r", "Retrieve"), ("esc", "Close")]
-        self._below.set_lines([((trouble, "warn"),), self.buttons(buttons)])
+        self._below.set_lines([((warning, "warn"),), self.buttons(buttons)])

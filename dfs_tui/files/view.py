@@ -1,4 +1,4 @@
-"""4 Keys: one folder with its totals, or all keys in one list, and the details of the one under the cursor."""
+"""The Keys view (tab 4): a folder listing or a flat list of all keys, and the details of the key under the cursor."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
     from dfs_tui.local_pane.view import MachineTable
 
 
-_NONE = (cell("The selected key is shown here in full.", "dim"),)
+_NO_SELECTION = (cell("Details of the selected key appear here.", "dim"),)
 
 
 class KeysTable(VirtualTable):
-    """The arrows open and leave folders."""
+    """A table of files and folders in which the right arrow opens a folder and the left arrow goes to the parent."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("right", "open_folder", show=False),
@@ -40,7 +40,10 @@ class KeysTable(VirtualTable):
             self.action_choose()
 
     def step_to_file(self, step: int) -> str:
-        """Put the cursor on the next file (step 1) or the previous one (-1). Returns it; empty: there is none."""
+        """Move the cursor to the next file (`step` 1) or the previous file (-1), skipping folders.
+
+        Returns the file's row id, or "" if there is no such file.
+        """
         rows = self.ids
         at = rows.index(self.cursor_id) + step if self.cursor_id in rows else -1
         while 0 <= at < len(rows) and (rows[at].endswith("/") or rows[at] == PARENT):
@@ -52,9 +55,10 @@ class KeysTable(VirtualTable):
 
 
 class KeysPane(Pane):
-    """The open folder, or the filtered and sorted list of all keys. Marks belong to the picture.
+    """The pane of the Keys view. It shows the open folder, or the filtered and sorted list of all keys.
 
-    `beside`: files of this machine, once they were shown.
+    The marks are stored in the view model, not here. `local_table` is the table of local files, or None until it is
+    first shown.
     """
 
     view = "keys"
@@ -62,88 +66,98 @@ class KeysPane(Pane):
 
     def __init__(self) -> None:
         super().__init__(KeysTable("keys", KEY_COLUMNS, sorts="app"), Lines("key-detail", classes="panel"))
-        self.table.stays_on_top = True  # a new cluster gets its first files while somebody looks at it
+        self.table.stays_on_top = True  # the first files of a new cluster often arrive while the user watches
         self.beside: MachineTable | None = None
-        self._weighed: tuple[int, frozenset[str]] = (-1, frozenset())  # what `_marked_bytes` is about
+        self._marked_cache_key: tuple[int, frozenset[str]] = (-1, frozenset())  # cache key of `_marked_bytes`
         self._marked_bytes = 0
 
     def main_table(self) -> VirtualTable:
-        """The one of the side with the focus."""
-        beside = self.beside
-        return beside if beside is not None and beside.display and self.screen.focused is beside else self.table
+        """Return the table of local files if it is shown and has the focus, otherwise the table of keys."""
+        local_table = self.beside
+        return (
+            local_table
+            if local_table is not None and local_table.display and self.screen.focused is local_table
+            else self.table
+        )
 
-    def show(self, picture: ViewModel) -> None:
-        index, folders = picture.listed, picture.folders
-        wanted = folders.wanted = picture.wanted
-        stale = picture.view.connection is not Connection.LIVE
+    def show(self, view_model: ViewModel) -> None:
+        index, folders = view_model.listed, view_model.folders
+        wanted = folders.wanted = view_model.wanted
+        stale = view_model.view.connection is not Connection.LIVE
         one_folder = folders.shown(index)
         rows = folders.rows(index) if one_folder else index.visible
-        self.table.marked = picture.marks
+        self.table.marked = view_model.marks
         columns = FOLDER_COLUMNS if one_folder else KEY_COLUMNS
-        beside = self.beside if self.beside is not None and self.beside.display else None
-        self.table.set_columns(beside.columns_beside(columns) if beside is not None else columns)
+        local_table = self.beside if self.beside is not None and self.beside.display else None
+        self.table.set_columns(local_table.columns_beside(columns) if local_table is not None else columns)
         wide = self.table.name_width("key")
 
         def cells(row: str) -> Row:
             if one_folder:
-                found = folder_cells(row, folders, picture.wall_s, picture.glyphs, stale=stale, width=wide)
+                found = folder_cells(row, folders, view_model.wall_s, view_model.glyphs, stale=stale, width=wide)
             else:
                 found = key_cells(
-                    index.entries[row], wanted.of(row), picture.wall_s, picture.glyphs, stale=stale, width=wide
+                    index.entries[row], wanted.of(row), view_model.wall_s, view_model.glyphs, stale=stale, width=wide
                 )
-            return found if beside is None else {**found, **beside.cells_beside(row)}
+            return found if local_table is None else {**found, **local_table.cells_beside(row)}
 
         order = folders.order if one_folder else index.order
         self.table.ordering = order.shown
-        self.table.set_title(self._heading(picture, one_folder=one_folder), self._said(picture, one_folder=one_folder))
-        self.table.set_rows(rows, cells, empty=keys_empty(picture))
-        if beside is not None:
-            beside.show(picture)
-        self.show_detail(picture)
+        self.table.set_title(
+            self._heading(view_model, one_folder=one_folder), self._subtitle(view_model, one_folder=one_folder)
+        )
+        self.table.set_rows(rows, cells, empty=keys_empty(view_model))
+        if local_table is not None:
+            local_table.show(view_model)
+        self.show_detail(view_model)
 
-    def show_detail(self, picture: ViewModel) -> None:
-        """Show what is known about the row under the cursor."""
+    def show_detail(self, view_model: ViewModel) -> None:
+        """Fill the detail box for the row under the cursor, unless the box is hidden."""
         if not self.detail.display or not self.detail.size.width:
             return
-        lines = self._detail(picture, self.table.cursor_id, *self.detail.size)
+        lines = self._detail(view_model, self.table.cursor_id, *self.detail.size)
         self.detail.set_title("Detail" if lines else "")
-        self.detail.set_lines(lines or _NONE)
+        self.detail.set_lines(lines or _NO_SELECTION)
 
     @staticmethod
-    def _detail(picture: ViewModel, row: str, width: int, height: int) -> list[Cell]:
-        entry = picture.listed.entries.get(row)
+    def _detail(view_model: ViewModel, row: str, width: int, height: int) -> list[Cell]:
+        entry = view_model.listed.entries.get(row)
         if entry is not None:
-            return key_detail(entry, picture, width, height)
-        if row not in picture.folders.totals:
+            return key_detail(entry, view_model, width, height)
+        if row not in view_model.folders.totals:
             return []
-        can = picture.changeable and picture.past is None
-        return folder_detail(row, picture.folders, picture.wall_s, width, picture.glyphs, changeable=can)
+        changeable = view_model.changeable and view_model.past is None
+        return folder_detail(
+            row, view_model.folders, view_model.wall_s, width, view_model.glyphs, changeable=changeable
+        )
 
     def keys_of(self, rows: Sequence[str], index: KeyIndex) -> list[str]:
-        """The keys of these rows: the row itself, or all keys below a folder."""
+        """Return the keys that `rows` stand for, without duplicates. A folder row stands for all keys below it."""
         found: list[str] = []
         for row in rows:
             found += index.below(row) if row.endswith("/") else [row] if row in index.entries else []
         return list(dict.fromkeys(found))  # a key may be marked together with its folder
 
     @staticmethod
-    def _heading(picture: ViewModel, *, one_folder: bool) -> str:
-        folder = fmt.clip_middle(fmt.printable(picture.folders.path), 60, picture.glyphs.ellipsis)
-        past = picture.past
+    def _heading(view_model: ViewModel, *, one_folder: bool) -> str:
+        folder = fmt.clip_middle(fmt.printable(view_model.folders.path), 60, view_model.glyphs.ellipsis)
+        past = view_model.past
         when = "" if past is None else "deleted" if past.deleted else f"as of {fmt.when(past.at_s)}"
-        said = ["Keys", folder if one_folder else "", when]
-        return f" {picture.glyphs.crumb} ".join(part for part in said if part)
+        parts = ["Keys", folder if one_folder else "", when]
+        return f" {view_model.glyphs.crumb} ".join(part for part in parts if part)
 
-    def _said(self, picture: ViewModel, *, one_folder: bool) -> str:
-        index, marks, folders = picture.listed, picture.marks, picture.folders
+    def _subtitle(self, view_model: ViewModel, *, one_folder: bool) -> str:
+        index, marks, folders = view_model.listed, view_model.marks, view_model.folders
         total = fmt.count(len(index.entries))
-        dot = f" {picture.glyphs.dot} "
-        marked = f"{dot}{fmt.count(len(marks))} marked{dot}{fmt.size(self._weigh(index, marks))}" if len(marks) else ""
+        dot = f" {view_model.glyphs.dot} "
+        marked = (
+            f"{dot}{fmt.count(len(marks))} marked{dot}{fmt.size(self._marked_size(index, marks))}" if len(marks) else ""
+        )
         if marks.anchor:
             marked += f"{dot}range: v ends it"
         if index.filter:
-            text = fmt.clip(fmt.printable(index.filter.text), 40, picture.glyphs.ellipsis)
-            unknown = f"{dot}{fmt.count(len(index.unplaced))} not known" if index.unplaced else ""
+            text = fmt.clip(fmt.printable(index.filter.text), 40, view_model.glyphs.ellipsis)
+            unknown = f"{dot}{fmt.count(len(index.unplaced))} unknown" if index.unplaced else ""
             return f"{fmt.count(len(index.visible))} of {total}{dot}/{text}{unknown}{marked}"
         if index.loading and index.entries:
             return f"loading, {total} so far{marked}"
@@ -154,11 +168,11 @@ class KeysPane(Pane):
             count, size_bytes = folders.all.keys, folders.all.size_bytes
         return f"{fmt.plural(count, 'key')}{dot}{fmt.size(size_bytes)}{marked}"
 
-    def _weigh(self, index: KeyIndex, marks: Marks) -> int:
-        """The size of all marked keys, added up only after a change, because there may be many."""
-        if self._weighed != (index.changes, marks.marked):
+    def _marked_size(self, index: KeyIndex, marks: Marks) -> int:
+        """Return the total size of the marked keys. The result is cached, because many keys may be marked."""
+        if self._marked_cache_key != (index.changes, marks.marked):
             marks.marked = frozenset(row for row in marks.marked if row in index.entries or row.endswith("/"))
-            self._weighed = index.changes, marks.marked
+            self._marked_cache_key = index.changes, marks.marked
             keys = self.keys_of(list(marks.marked), index)
             self._marked_bytes = sum(index.entries[key].size for key in keys)
         return self._marked_bytes

@@ -1,1 +1,1 @@
-"""A folder of this machine beside one of the store: comparing, copying and synchronising both."""
+"""The local pane: a local directory shown next to a folder of the cluster, to compare, copy and sync the two."""

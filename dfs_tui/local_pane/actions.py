@@ -1,6 +1,7 @@
-"""Files of this machine beside those of the store: moving through them, comparing and synchronising.
+"""Actions of the local pane: browse local directories, and compare or sync them with a folder of the cluster.
 
-Nothing here waits for a disk: folders are read in threads with a deadline, and until then the list stays as it is.
+Nothing here blocks on a disk. Directories are read in threads with a timeout, and the list keeps its old contents until
+the read completes.
 """
 
 from __future__ import annotations
@@ -32,26 +33,26 @@ if TYPE_CHECKING:
     from dfs_tui.local_pane.tasks import Pair, SyncRequest
     from dfs_tui.local_pane.view import MachineTable
 
-AGAIN_S = 3.0  # until the folder on screen is read again
-REST = 30.0  # … or so many times as long as that took
-SAID_LATER_S = 0.3  # a disk that is quicker needs no word about it
+RELOAD_S = 3.0  # minimum interval between reloads of the directory on screen
+RELOAD_FACTOR = 30.0  # the interval is also at least this many times the duration of the last read
+SLOW_READ_S = 0.3  # show "Reading ..." only if a read takes longer than this
 
 
 class Sides(Controller):
-    """The list of files of this machine, and what is done with both open folders."""
+    """The controller for the local pane, and for comparing and syncing its directory with the open cluster folder."""
 
     def prepare(self) -> None:
-        self.table: MachineTable | None = None  # made when it is first shown
+        self.table: MachineTable | None = None  # created when the pane is first shown
         self.folder = MachineFolder()
-        self.reading = ""  # the folder that is being opened
-        self.comparison: Comparison | None = None  # with the store; None: nothing was compared
+        self.reading = ""  # the directory that is being opened
+        self.comparison: Comparison | None = None  # the comparison with the cluster that is on screen, if any
         self._read_at = self._took = 0.0
         self._is_reading = False
         self._compared_with: Bridge | None = None
 
     @property
     def shown(self) -> bool:
-        """Are files of this machine on screen, if Keys is?"""
+        """Whether the local pane is open in the Keys view, even if another view is on screen."""
         return self.table is not None and self.app.keys.pane.has_class("-beside")
 
     # -- showing and hiding
@@ -72,7 +73,7 @@ class Sides(Controller):
         self.app.call_after_refresh(self.app.draw)
 
     async def _show(self) -> None:
-        from dfs_tui.local_pane.view import MachineTable  # most sessions do without it
+        from dfs_tui.local_pane.view import MachineTable  # imported here: most sessions do not need it
 
         pane = self.app.keys.pane
         if self.table is None:
@@ -80,7 +81,7 @@ class Sides(Controller):
             await pane.mount(self.table, before=pane.table)
         pane.add_class("-beside")
         if self.app.views.room > 0:
-            self.app.views.set_detail_size(0)  # it would be in the same place
+            self.app.views.set_detail_size(0)  # the local pane takes the place of the detail box
         self.app.call_after_refresh(self._focus)
         if not self.folder.path:
             last = expand(self.app.preferences.remembered.machine)
@@ -94,10 +95,13 @@ class Sides(Controller):
             self.app.main_screen.set_focus(self.table)
         self.app.draw()
 
-    # -- reading folders
+    # -- reading directories
 
     def _go(self, path: str, at: str = "") -> None:
-        """Show this folder, with the cursor on the row `at`, else on the first one; the old one if that fails."""
+        """Open the directory `path`, with the cursor on the row `at` or else on the first row.
+
+        If it cannot be read, show a warning and stay in the current directory.
+        """
         self.run(self._open(path, at), "machine", "machine", exclusive=True)
 
     async def _open(self, path: str, at: str) -> None:
@@ -107,7 +111,7 @@ class Sides(Controller):
             self.say(str(error), Level.WARNING)
 
     async def _read(self, path: str, at: str = "") -> None:
-        """SourceError: it cannot be read."""
+        """Read the directory `path` and show it. Raises SourceError if it cannot be read."""
         table, folder = self.table, self.folder
         assert table is not None
         is_new, began = path != folder.path, self.bridge.now()
@@ -128,7 +132,7 @@ class Sides(Controller):
             shown = f"{fmt.tilde(path).rstrip('/')}/"
             self.app.transfers.downloads = shown
             self.app.preferences.change(machine=shown)
-            self._follow_machine(before)
+            self._follow_local(before)
         elif marks:
             marks.keep(index.entries)
         self.app.draw()
@@ -137,25 +141,25 @@ class Sides(Controller):
 
     @contextlib.contextmanager
     def patiently(self, path: str) -> Iterator[None]:
-        """Say that this is being read, if it takes a while."""
+        """Show the message "Reading PATH ..." if the block takes longer than a moment."""
         shown = fmt.tilde(path)
-        later = self.app.set_timer(SAID_LATER_S, lambda: self.say(f"Reading {shown} ..."))
+        later = self.app.set_timer(SLOW_READ_S, lambda: self.say(f"Reading {shown} ..."))
         try:
             yield
         finally:
             later.stop()
 
     def read_when_due(self) -> None:
-        """Read the folder on screen again now and then, unless its disk did not answer the last time."""
-        if self._compared_with is not self.bridge:  # another cluster is on screen
+        """Reload the directory on screen if the reload interval has passed, unless the previous reload failed."""
+        if self._compared_with is not self.bridge:  # the user has switched to another cluster
             self.comparison = None
-        rest_s = max(AGAIN_S, REST * self._took)
-        due = self.shown and self.app.view_name == "keys" and self.bridge.now() - self._read_at >= rest_s
+        interval_s = max(RELOAD_S, RELOAD_FACTOR * self._took)
+        due = self.shown and self.app.view_name == "keys" and self.bridge.now() - self._read_at >= interval_s
         if due and not self.folder.trouble:
             self.read_again()
 
     def read_again(self) -> None:
-        """Read the folder on screen again now, unless one is being read."""
+        """Reload the directory on screen now, unless a read is already in progress."""
         if self.shown and self.folder.path and not self._is_reading:
             self._is_reading = True
             self.run(self._refresh(), "machine", "machine", exclusive=True)
@@ -168,10 +172,10 @@ class Sides(Controller):
             folder.trouble = str(error)
             self.say(f"{error}; ctrl+r tries again", Level.WARNING)
 
-    # -- moving
+    # -- navigation
 
     def choose(self, row: str) -> None:
-        """Open a folder or file of the list, or the folder above."""
+        """Open the directory or file in `row`, or go to the parent directory if `row` is ".."."""
         if row == PARENT:
             self.do_leave_here()
         elif row.endswith("/"):
@@ -185,29 +189,32 @@ class Sides(Controller):
     def do_look_here(self) -> None:
         row = self.table.cursor_id if self.table is not None else ""
         if row == PARENT or row.endswith("/") or not row:
-            self.say("There is no file to look into.", Level.WARNING)
+            self.say("There is no file to preview.", Level.WARNING)
             return
         from dfs_tui.files.preview_dialog import LookDialog
 
-        self.show_dialog(LookDialog(*self._to_look_into(row), self.glyphs, self._look_beside))
+        self.show_dialog(LookDialog(*self._preview_source(row), self.glyphs, self._adjacent_preview))
 
-    def _to_look_into(self, row: str) -> tuple[str, Read]:
+    def _preview_source(self, row: str) -> tuple[str, Read]:
         path = self.folder.path_of(row)
         return fmt.tilde(path), partial(tasks.look, path, self.folder.index.entries[row])
 
-    def _look_beside(self, step: int) -> tuple[str, Read] | None:
+    def _adjacent_preview(self, step: int) -> tuple[str, Read] | None:
         row = self.table.step_to_file(step) if self.table is not None else ""
-        return self._to_look_into(row) if row else None
+        return self._preview_source(row) if row else None
 
     def do_leave_here(self) -> None:
         folder = Path(self.folder.path)
         if folder == folder.parent:
-            self.say("This is the top.", Level.WARNING)
+            self.say("This is the root directory.", Level.WARNING)
         else:
             self._go(str(folder.parent), f"{key_part(folder.name)}/")
 
-    def _follow_machine(self, left: str) -> None:
-        """While two folders are compared, the store's side goes along into folders that it has."""
+    def _follow_local(self, left: str) -> None:
+        """During a comparison, make the cluster pane follow the local pane, which has just left the directory `left`.
+
+        The cluster pane follows only if it showed the counterpart of `left` and the new folder exists in the cluster.
+        """
         found, folders = self.comparison, self.bridge.folders
         if found is not None and found.key_for(left) == folders.path:
             opened = found.key_for(self.folder.path)
@@ -215,47 +222,51 @@ class Sides(Controller):
                 self.app.folders.open(opened)
 
     def follow_store(self, left: str, opened: str) -> None:
-        """The same the other way round. `left`, `opened`: folders of the store."""
+        """During a comparison, make the local pane follow the cluster pane from the folder `left` to `opened`."""
         found = self.comparison
         if found is not None and found.path_for(left) == self.folder.path and (path := found.path_for(opened)):
-            self.run(self._go_along(path), "machine", "machine", exclusive=True)
+            self.run(self._open_if_exists(path), "machine", "machine", exclusive=True)
 
-    async def _go_along(self, path: str) -> None:
-        with contextlib.suppress(SourceError):  # only the store has it
+    async def _open_if_exists(self, path: str) -> None:
+        with contextlib.suppress(SourceError):  # the folder exists only in the cluster
             await self._read(path)
 
     def sort(self, order: Order) -> None:
-        """Sort the files of this machine."""
+        """Sort the local pane in the given order."""
         self.folder.index.arrange(order, self.bridge.wall())
         self.app.draw()
 
     def filter_by(self, text: str) -> None:
-        """Show only files of this machine that match."""
+        """Filter the local pane by the expression `text`."""
         self.folder.index.show(filters.parse(text), self.bridge.wall())
 
     def selected_paths(self) -> list[str]:
-        """The marked files and folders of this machine, else the one under the cursor."""
+        """Return the paths of the marked local files and directories, or else of the one under the cursor."""
         row = self.table.cursor_id if self.table is not None else ""
         marked = sorted(self.bridge.row_marks[MACHINE].marked - {PARENT})
         return [self.folder.path_of(each) for each in marked or ([row] if row not in ("", PARENT) else [])]
 
     def why_no_folder(self) -> str:
-        """Why the store's side has no open folder; empty: it has one."""
+        """Return a message that explains why the cluster pane is not showing a current folder, or "" if it is."""
         if self.bridge.past is not None:
-            return "The store's side shows the past: esc there shows the current keys."
+            return "The cluster pane shows past or deleted keys: press esc there first."
         if self.bridge.listed.filter:
-            return "The store's side shows what a filter has found: esc there removes it."
+            return "The cluster pane is filtered: press esc there to remove the filter."
         if self.bridge.folders.flat:
-            return "The store's side lists the keys of all folders: e there shows one folder."
+            return "The cluster pane lists all keys: press e there to show one folder."
         return ""
 
     # -- comparing
 
     def _pair(self) -> Pair | None:
-        """Both open folders; at the top of the store, a folder in it and the one of the same name on this machine."""
+        """Return the local directory and the cluster folder to compare or sync, normally the two that are open.
+
+        If the cluster pane is at the top level, pair a top-level folder with the local directory of the same name.
+        Returns None, after showing a warning, if there is no suitable pair.
+        """
         why_not = self.why_no_folder()
         if not self.folder.path:
-            why_not = "The folder of this machine is still being read."
+            why_not = "The local directory is still being read."
         if why_not:
             self.say(why_not, Level.WARNING)
             return None
@@ -266,7 +277,7 @@ class Sides(Controller):
             if not on_both and self.bridge.keys.entries.below(own) and (self.app.list_name == MACHINE or row == own):
                 return tasks.Pair(path, own)
             if not row.endswith("/"):
-                self.say("Open a folder of the store, or select one that both sides have.", Level.WARNING)
+                self.say("Open a folder in the cluster, or select one that both sides have.", Level.WARNING)
                 return None
             key, path = row, self.folder.path_of(row)
         return tasks.Pair(path, key)
@@ -274,11 +285,11 @@ class Sides(Controller):
     def do_compare(self) -> None:
         if (pair := self._pair()) is not None:
             if pair.path == self.folder.path and pair.key != self.bridge.folders.path:
-                self.app.folders.open(pair.key)  # so that both lists belong together
+                self.app.folders.open(pair.key)  # so that the two panes show corresponding folders
             self._compare(pair)
 
     def show_comparison(self, found: Comparison) -> None:
-        """Show these results, while the present cluster is on screen."""
+        """Show the comparison `found` in both panes, until the user switches to another cluster."""
         self.comparison, self._compared_with = found, self.bridge
 
     def _compare(self, pair: Pair) -> None:
@@ -297,18 +308,18 @@ class Sides(Controller):
             self.app.draw()
 
     async def _keep_drawing(self) -> None:
-        """Show results while they come."""
+        """Redraw every second, so that the results of a running comparison appear as they arrive."""
         while True:
             await self.bridge.clock.sleep(1.0)
             self.app.draw_soon()
 
     def compare_again(self) -> None:
-        """After a change by this dashboard, if a comparison is on screen."""
+        """Repeat the comparison that is on screen, if any. Called after this dashboard has changed files."""
         before = self.comparison
         if before is not None and self._compared_with is self.bridge:
             self._compare(tasks.Pair(before.path, before.key))
 
-    # -- synchronising
+    # -- syncing
 
     def do_synchronise(self) -> None:
         pair, why_not = self._pair(), self.app.transfers.why_not_store()
@@ -317,25 +328,25 @@ class Sides(Controller):
         if why_not:
             self.say(why_not, Level.WARNING)
             return
-        from dfs_tui.local_pane.sync_dialog import SyncDialog  # dialogs are imported when one is opened
+        from dfs_tui.local_pane.sync_dialog import SyncDialog  # imported on first use, for a faster start
 
-        leads = "up" if self.app.list_name == MACHINE else "down"
-        dialog = SyncDialog(pair, leads, partial(tasks.preview, self.bridge, pair), self.glyphs)
+        direction = "up" if self.app.list_name == MACHINE else "down"
+        dialog = SyncDialog(pair, direction, partial(tasks.preview, self.bridge, pair), self.glyphs)
         self.ask(dialog, lambda wanted: self._synchronise(pair, *wanted))
 
-    def _synchronise(self, pair: Pair, wish: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0) -> None:
-        self.run(self._run_sync(self.bridge, pair, wish, sizes, confirmed), "synchronise", "transfers")
+    def _synchronise(self, pair: Pair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0) -> None:
+        self.run(self._run_sync(self.bridge, pair, request, sizes, confirmed), "synchronise", "transfers")
 
     async def _run_sync(
-        self, bridge: Bridge, pair: Pair, wish: SyncRequest, sizes: Mapping[str, int], confirmed: int
+        self, bridge: Bridge, pair: Pair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int
     ) -> None:
-        doubt = await tasks.synchronise(bridge, pair, wish, sizes, confirmed)
+        question = await tasks.synchronise(bridge, pair, request, sizes, confirmed)
         self.read_again()
         self.compare_again()
-        if doubt is None:
+        if question is None:
             return
-        text = [tasks.fact_of(str(doubt)), "", f"{doubt.wish[:1].upper()}{doubt.wish[1:]}?"]
-        text += ["", "To bring them back instead, press esc, then ctrl+s, and turn the direction."]
-        goes_on = ("y", "Yes, go on", lambda: self._synchronise(pair, wish, {}, doubt.count))
-        missed = f"{pair.shown}: some files wait for an answer; ctrl+s asks again."
-        self.confirm("Is this meant?", text, goes_on, danger=True, missed=missed)
+        text = [tasks.fact_of(str(question)), "", f"{question.wish[:1].upper()}{question.wish[1:]}?"]
+        text += ["", "To bring them back instead, press esc, then ctrl+s, and reverse the direction."]
+        proceed = ("y", "Yes, continue", lambda: self._synchronise(pair, request, {}, question.count))
+        missed = f"{pair.shown}: some changes need your confirmation; press ctrl+s to sync again."
+        self.confirm("Continue the sync?", text, proceed, danger=True, missed=missed)

@@ -1,6 +1,6 @@
-"""Copying what is marked or selected to the other side, with the work that stores and retrieves in other views, too.
+"""Copy the selected files between the local pane and the cluster pane, as ordinary uploads and downloads.
 
-Nothing is replaced without a question.
+No file is overwritten without the user's confirmation.
 """
 
 from __future__ import annotations
@@ -30,11 +30,13 @@ from dfs_tui.widgets import format as fmt
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-REPLACES = (("r", "replace", "Replace"), ("k", "keep", "Keep the old"), ("b", "both", "Keep both"))
+OVERWRITE_CHOICES = (("r", "replace", "Replace"), ("k", "keep", "Keep the old"), ("b", "both", "Keep both"))
 
 
 class Copying(Controller):
-    """The marked files and folders of the side with the focus, else the one under its cursor, go to the other side."""
+    """The controller that copies the marked rows of the focused pane, or the row under its cursor, to the other
+    pane.
+    """
 
     def do_store_these(self) -> None:
         if paths := self.app.sides.selected_paths():
@@ -44,11 +46,11 @@ class Copying(Controller):
 
     def do_across(self) -> None:
         if self.app.list_name == MACHINE:
-            self._copy_to_store()
+            self._copy_to_cluster()
         else:
-            self._copy_to_machine()
+            self._copy_to_local()
 
-    def _copy_to_store(self) -> None:
+    def _copy_to_cluster(self) -> None:
         paths = self.app.sides.selected_paths()
         why_not = self.app.sides.why_no_folder() or self.app.transfers.why_not_store()
         if why_not or not paths:
@@ -57,7 +59,7 @@ class Copying(Controller):
             self.run(self._scan(self.bridge, paths, self.bridge.folders.path), "copy", "transfers")
 
     async def _scan(self, bridge: Bridge, paths: Sequence[str], folder: str) -> None:
-        """Find out what would be stored, and ask if files of these names exist."""
+        """Scan the local `paths` and upload them to `folder`. If any of their keys exist, ask the user first."""
         with self.app.sides.patiently(paths[0]):
             found = await bridge.answer(scan.scan(paths))
         if isinstance(found, str):
@@ -70,7 +72,7 @@ class Copying(Controller):
         made = plan(found, folder, there)
         copies, free_bytes = self.app.transfers.free_space(folder)
         if made.problem or found.skipped or 0 <= free_bytes < made.size_bytes * copies:
-            self.app.transfers.open_store(paths, folder)  # it says what is wrong
+            self.app.transfers.open_store(paths, folder)  # the upload dialog explains the problem
             return
         taken = [file.key for file in made.files if file.key in there]
 
@@ -85,8 +87,8 @@ class Copying(Controller):
                 self.run(self._store(bridge, StoreRequested(chosen, origin, folder)), "copy")
             self.app.lists.unmark()
 
-        about = "Only changed ones get a new version, and z takes that back."
-        self._after_replacing(taken, "in the store", about, store)
+        about = "Only files that differ get a new version; z undoes it."
+        self._confirm_overwrite(taken, "in the cluster", about, store)
 
     async def _store(self, bridge: Bridge, request: StoreRequested) -> None:
         there, keys = bridge.keys.entries, [file.key for file in request.plan.files]
@@ -99,27 +101,27 @@ class Copying(Controller):
                 bridge.steps.stored(fmt.listed(list(made), "files"), made, over)
         self.app.sides.compare_again()
 
-    def _copy_to_machine(self) -> None:
+    def _copy_to_local(self) -> None:
         entries, into = self.app.keys.selected_entries(), self.app.sides.folder.path
         if not entries or not into:
             self.say("There is no file to copy.", Level.WARNING)
             return
         from dfs_tui.transfers.retrieve_dialog import (
-            shared_folder,  # with its dialog, which is imported when one is opened
+            shared_folder,  # imported here, because its module also loads the dialog
         )
 
         shared = shared_folder([entry.key for entry in entries])
         base = f"{into.rstrip('/')}/"
-        wishes = [
+        requests = [
             RetrieveRequested(entry.key, entry.size, base + parent_of(entry.key[len(shared) :]), base=base)
             for entry in entries
         ]
         names = [key[len(shared) :] for key in self.app.keys.selected()]
         paths = [str(Path(into, *map(file_name, name.split("/")))) for name in names]
-        self.run(self._look_for(wishes, paths), "copy", "transfers")
+        self.run(self._download(requests, paths), "copy", "transfers")
 
-    async def _look_for(self, wishes: Sequence[RetrieveRequested], paths: list[str]) -> None:
-        """Ask if there are such files on this machine."""
+    async def _download(self, requests: Sequence[RetrieveRequested], paths: list[str]) -> None:
+        """Start the downloads in `requests`. If any of the local `paths` exist, ask the user first."""
         try:
             with self.app.sides.patiently(self.app.sides.folder.path):
                 taken = await local_fs.existing(paths)
@@ -128,27 +130,30 @@ class Copying(Controller):
             return
 
         def retrieve(choice: str) -> None:
-            # Nothing is replaced without the answer, also if a file appears meanwhile.
+            # Overwrite only if the user chose to. A file that appears after the check is skipped.
             how = {"replace": IfExists.REPLACE, "both": IfExists.NUMBER}.get(choice, IfExists.SKIP)
-            begun = self.app.transfers.retrieve([replace(wish, if_exists=how) for wish in wishes])
-            self.run(self._after(begun), "copied", "machine-copied")
+            workers = self.app.transfers.retrieve([replace(request, if_exists=how) for request in requests])
+            self.run(self._refresh_after(workers), "copied", "machine-copied")
 
-        about = "Only changed ones are replaced. They are gone then, unless the store has them."
-        self._after_replacing([fmt.tilde(path) for path in taken], "here", about, retrieve)
+        about = "Only files that differ are replaced. Their old content is lost unless the cluster has it."
+        self._confirm_overwrite([fmt.tilde(path) for path in taken], "here", about, retrieve)
 
-    async def _after(self, begun: Sequence[Worker[None]]) -> None:
-        for task in begun:
+    async def _refresh_after(self, workers: Sequence[Worker[None]]) -> None:
+        for task in workers:
             with contextlib.suppress(WorkerFailed, WorkerCancelled):
                 await task.wait()
         self.app.sides.read_again()
         self.app.sides.compare_again()
 
-    def _after_replacing(self, taken: Sequence[str], where: str, about: str, act: Callable[[str], None]) -> None:
-        """Ask first if there are files of these names. `act` gets the answer."""
+    def _confirm_overwrite(self, taken: Sequence[str], where: str, about: str, act: Callable[[str], None]) -> None:
+        """Ask the user what to do about the existing files in `taken`, and call `act` with the answer.
+
+        The answer is "replace", "keep" or "both". If `taken` is empty, call `act("")` without asking.
+        """
         if not taken:
             act("")
             return
         title = f"Replace this file {where}?" if len(taken) == 1 else f"Replace {fmt.count(len(taken))} files {where}?"
         text = [*self.app.keys.named(taken), "", about]
-        answers = [(key, label, partial(act, choice)) for key, choice, label in REPLACES]
+        answers = [(key, label, partial(act, choice)) for key, choice, label in OVERWRITE_CHOICES]
         self.confirm(title, text, *answers, danger=True)

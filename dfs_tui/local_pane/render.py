@@ -1,4 +1,4 @@
-"""Rows of a folder of this machine, and words for a comparison."""
+"""Render the rows of the local pane and the results of a comparison with the cluster."""
 
 from __future__ import annotations
 
@@ -17,18 +17,24 @@ MACHINE_COLUMNS = (
     Column("age", "AGE", 6, align="right", priority=2),
 )
 _COMPARED = Column("like", "", 7)
-_NAME_WIDTH = 13  # at least, beside the result of a comparison
+_NAME_WIDTH = 13  # minimum width of the name column while the comparison column is shown
 
 
 def compared(columns: Sequence[Column]) -> tuple[Column, ...]:
-    """These columns with the result of a comparison behind the name, for which sizes give way on a narrow screen."""
+    """Return `columns` with a column for the comparison result inserted after the name.
+
+    On a narrow screen, the later columns are hidden first to leave space for it.
+    """
     name, *others = columns
     rest = (replace(column, priority=column.priority + 1) for column in others)
     return (replace(name, width=_NAME_WIDTH), _COMPARED, *rest)
 
 
 def like_cell(like: Like | None, *, machine: bool) -> Cell:
-    """How a file or folder on this side (`machine`, else the store) compares with the other one."""
+    """Return the comparison cell of a file or folder, such as "newer" or "only".
+
+    The word describes the local side if `machine` is true, otherwise the cluster's side.
+    """
     if like is None:
         return NOTHING
     if like is Like.SAME:
@@ -44,7 +50,7 @@ def like_cell(like: Like | None, *, machine: bool) -> Cell:
 
 
 def machine_cells(row: str, index: KeyIndex, like: Like | None, wall_s: float, glyphs: Glyphs, width: int) -> Row:
-    """A file or folder of this machine. Sizes of folders are not known."""
+    """Return the cells of a file or directory in the local pane. Directories are shown without a size."""
     if row == PARENT:
         return {"key": cell("../", "dim")}
     entry, is_folder = index.entries[row], row.endswith("/")
@@ -59,14 +65,14 @@ def machine_cells(row: str, index: KeyIndex, like: Like | None, wall_s: float, g
 
 
 def summary(found: Comparison) -> str:
-    """The result of a comparison in one line."""
+    """Summarise a comparison in one line, such as "3 same, 1 only here"."""
     words = {
         Like.SAME: "same",
         Like.NEWER: "newer here",
-        Like.OLDER: "newer in the store",
+        Like.OLDER: "newer in the cluster",
         Like.OTHER: "changed",
         Like.HERE: "only here",
-        Like.THERE: "only in the store",
+        Like.THERE: "only in the cluster",
     }
     counted = [f"{fmt.count(found.counts[like])} {word}" for like, word in words.items() if found.counts[like]]
     counted += [f"{fmt.count(found.failed)} could not be read"] if found.failed else []

@@ -1,4 +1,4 @@
-"""What is known of a folder of this machine, and how its files compare with those of the store."""
+"""The state of the local pane: the open directory, and how its files compare with those in the cluster."""
 
 from __future__ import annotations
 
@@ -15,101 +15,106 @@ SORTS = ("key", "size", "age")
 
 
 class MachineFolder:
-    """The files and folders in one folder, as an index like that of the store's keys.
+    """The listing of one local directory, held in a `KeyIndex` so that it is sorted and filtered like keys.
 
-    Their names are written as in keys, and those of folders end with a slash. `trouble`: why the folder could not be
-    read again, so that the list may be out of date.
+    Names are encoded as in keys, and those of directories end in a slash. `error` is set if the last reload failed, in
+    which case the listing may be out of date.
     """
 
     def __init__(self) -> None:
-        self.path = ""  # empty: none was read yet
+        self.path = ""  # "" until the first directory has been read
         self.index = KeyIndex()
         self.trouble = ""
         self._rows: Sequence[str] = ()
-        self._made_for: Sequence[str] | None = None
+        self._cached_visible: Sequence[str] | None = None
 
     @property
     def rows(self) -> Sequence[str]:
-        """What the table shows."""
+        """The row ids to display, in order, starting with ".." unless this is the root or a filter is active."""
         index = self.index
-        if self._made_for is not index.visible:  # which is another one after each change
-            self._made_for = index.visible
+        if self._cached_visible is not index.visible:  # `visible` is replaced by a new object after each change
+            self._cached_visible = index.visible
             above = self.path not in ("", "/") and not index.filter
             shown = folders_first(index.visible) if index.order.column == "key" else index.visible
             self._rows = [PARENT, *shown] if above else shown
         return self._rows
 
     def path_of(self, row: str) -> str:
-        """The path of a file or folder in the list."""
+        """Return the local path of the file or directory in `row`."""
         return posixpath.join(self.path, file_name(row.rstrip("/")))
 
 
 class Like(Flag):
-    """How a file of this machine compares with the one in the store. A folder has what its files have."""
+    """The result of comparing a local file with the cluster's version. A folder has the union of its files' flags."""
 
     SAME = auto()
-    NEWER = auto()  # the file on this machine has the later date
+    NEWER = auto()  # the local file has the later mtime
     OLDER = auto()
-    OTHER = auto()  # another content, and no date says which is newer
-    HERE = auto()  # only on this machine
+    OTHER = auto()  # the contents differ, but the mtimes do not show which is newer
+    HERE = auto()  # exists only locally
     THERE = auto()
 
 
 class Comparison:
-    """The comparison of a folder of this machine with one of the store (with a slash at the end)."""
+    """The results of comparing the local directory `path` with the cluster folder `key`, which ends in a slash."""
 
     def __init__(self, path: str, key: str) -> None:
         self.path, self.key = path, key
-        self.counts: Counter[Like] = Counter()  # of files
+        self.counts: Counter[Like] = Counter()  # number of files per result
         self.failed = 0
-        self.at_s = 0.0  # when it was complete; 0: it still runs
-        self._found: dict[str, Like] = {}  # by the name below both folders
+        self.at_s = 0.0  # when the comparison finished; 0 while it is running
+        self._results: dict[str, Like] = {}  # by path relative to the two compared folders
 
     def note(self, key: str, like: Like) -> None:
-        """A file was compared."""
+        """Record the result for the file `key`, and add it to the flags of all folders above the file."""
         name = key[len(self.key) :]
-        self._found[name] = like
+        self._results[name] = like
         self.counts[like] += 1
         while name:
             name = name.rstrip("/").rpartition("/")[0]
             name += "/" if name else ""
-            before = self._found.get(name)
+            before = self._results.get(name)
             if before is not None and like in before:
-                return  # so do all folders above
-            self._found[name] = like if before is None else before | like
+                return  # all folders above this one have the flag too
+            self._results[name] = like if before is None else before | like
 
     def in_store(self, row: str) -> Like | None:
-        """Of a key, or of a key folder."""
-        return self._found.get(row[len(self.key) :]) if row.startswith(self.key) else None
+        """Return the result for a key or folder in the cluster, or None if it has not been compared."""
+        return self._results.get(row[len(self.key) :]) if row.startswith(self.key) else None
 
     def on_machine(self, folder: str, row: str) -> Like | None:
-        """Of a row of a folder on this machine."""
+        """Return the result for the entry `row` of the local directory `folder`, or None if it has not been
+        compared.
+        """
         if (name := self.name_of(folder)) is not None:
-            return self._found.get(name + row)
-        return self._found.get("") if posixpath.join(folder, file_name(row.rstrip("/"))) == self.path else None
+            return self._results.get(name + row)
+        return self._results.get("") if posixpath.join(folder, file_name(row.rstrip("/"))) == self.path else None
 
     def name_of(self, folder: str) -> str | None:
-        """The name of a folder of this machine below both compared ones: empty, or with a slash at its end."""
+        """Return the path of the local directory `folder` relative to the compared directory, with a trailing slash.
+
+        Returns "" for the compared directory itself, and None for a directory outside it.
+        """
         if folder == self.path:
             return ""
         above = self.path.rstrip("/")
         parts = folder[len(above) + 1 :].split("/") if folder.startswith(f"{above}/") else []
         return "".join(f"{key_part(part)}/" for part in parts) or None
 
-    # -- the folder on the other side, in both compared ones, or with them if they have one name
+    # -- the counterpart of a folder; the parents of the compared folders also match if those have the same name
 
     @property
-    def _have_one_name(self) -> bool:
+    def _have_same_name(self) -> bool:
         return key_part(posixpath.basename(self.path)) == leaf_of(self.key)
 
     def key_for(self, folder: str) -> str | None:
-        """The folder of the store that belongs to one of this machine."""
+        """Return the cluster folder that corresponds to the local directory `folder`, or None if there is none."""
         if (name := self.name_of(folder)) is not None:
             return self.key + name
-        return parent_of(self.key) if self._have_one_name and folder == posixpath.dirname(self.path) else None
+        return parent_of(self.key) if self._have_same_name and folder == posixpath.dirname(self.path) else None
 
     def path_for(self, folder: str) -> str | None:
-        """The folder of this machine that belongs to one of the store."""
+        """Return the local directory that corresponds to the cluster folder `folder`, or None if there is none."""
         if folder.startswith(self.key):
             return posixpath.join(self.path, *map(file_name, folder[len(self.key) :].split("/")[:-1]))
-        return posixpath.dirname(self.path) if self._have_one_name and folder == parent_of(self.key) else None
+        return posixpath.dirname(self.path) if self._have_same_name and folder == parent_of(self.key) else None

@@ -1,4 +1,4 @@
-"""The dialog for synchronising: which way, and what that will do."""
+"""The sync dialog, which lets the user choose a direction and previews the resulting changes."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
 _COLUMNS = (Column("act", "", 14), Column("name", "", 20, flex=1), Column("size", "", 9, align="right"))
-_WAYS, _WAYS_SHOWN = ("up", "down", "both"), ("to the store", "to this machine", "both ways")
-_REMOVES = {
-    "up": "remove from the store what is not here",
-    "down": "delete here what the store does not have",
+_DIRECTIONS, _DIRECTION_LABELS = ("up", "down", "both"), ("to the cluster", "to this machine", "both ways")
+_REMOVE_LABELS = {
+    "up": "remove files that are only in the cluster",
+    "down": "delete files that are only on this machine",
     "both": "remove what was removed on the other side",
 }
 _TONES: dict[str, Tone] = {"remove": "warn", "delete": "warn", "conflict": "warn"}
@@ -31,7 +31,10 @@ NOTES_SHOWN = 3
 
 
 class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
-    """Returns how to synchronise, and the sizes of the files to move by key. `look` is asked what each choice does."""
+    """A dialog that previews a sync. It returns the chosen options and the size of each file to transfer, by key.
+
+    `dry_run` is called whenever the options change, and returns the preview or an error message.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("tab", "turn", show=False, priority=True),
@@ -40,92 +43,94 @@ class SyncDialog(ListDialog[tuple[SyncRequest, dict[str, int]]]):
     kind = "-text"
 
     def __init__(
-        self, pair: Pair, leads: str, look: Callable[[SyncRequest], Awaitable[Preview | str]], glyphs: Glyphs
+        self, pair: Pair, direction: str, dry_run: Callable[[SyncRequest], Awaitable[Preview | str]], glyphs: Glyphs
     ) -> None:
         self._above, self._below = Lines("sync-above"), Lines("sync-below")
         table = VirtualTable("sync", _COLUMNS)
         super().__init__(f"Synchronise {pair.shown}", table, glyphs, above=self._above, below=self._below, keys="")
-        self._pair, self._look = pair, look
-        self._wish = SyncRequest(leads)
-        self._found: Preview | str | None = None  # None: it is being compared
+        self._pair, self._dry_run = pair, dry_run
+        self._request = SyncRequest(direction)
+        self._preview: Preview | str | None = None  # None while the dry run is in progress
         self._steps: dict[str, Synced] = {}
 
     def on_mount(self) -> None:
         super().on_mount()
-        self._begin()
+        self._start_preview()
 
     def action_turn(self) -> None:
-        """The next direction."""
-        self._wish = self._wish._replace(leads=_WAYS[(_WAYS.index(self._wish.leads) + 1) % len(_WAYS)])
-        self._begin()
+        """Switch to the next sync direction, and update the preview."""
+        self._request = self._request._replace(
+            direction=_DIRECTIONS[(_DIRECTIONS.index(self._request.direction) + 1) % len(_DIRECTIONS)]
+        )
+        self._start_preview()
 
     def action_removes(self) -> None:
-        """Also remove what the other side no longer has, or not."""
-        self._wish = self._wish._replace(removes=not self._wish.removes)
-        self._begin()
+        """Toggle whether the sync also deletes files that the other side does not have, and update the preview."""
+        self._request = self._request._replace(removes=not self._request.removes)
+        self._start_preview()
 
     def choose(self, row: str) -> None:
-        if isinstance(self._found, Preview) and self._steps:
-            self.dismiss((self._wish, {step.key: step.size for step in self._moving()}))
+        if isinstance(self._preview, Preview) and self._steps:
+            self.dismiss((self._request, {step.key: step.size for step in self._transfer_steps()}))
 
     def key_enter(self) -> None:
-        """Without rows, the table does not answer."""
-        if isinstance(self._found, Preview) and not self._steps:
+        """Close the dialog on enter if there is nothing to sync. An empty table does not handle enter itself."""
+        if isinstance(self._preview, Preview) and not self._steps:
             self.dismiss(None)
 
-    def _moving(self) -> list[Synced]:
+    def _transfer_steps(self) -> list[Synced]:
         return [step for step in self._steps.values() if step.act in ("store", "retrieve")]
 
-    # -- what it does
+    # -- the preview
 
-    def _begin(self) -> None:
-        self._found, self._steps = None, {}
+    def _start_preview(self) -> None:
+        self._preview, self._steps = None, {}
         self._draw()
-        self.run_worker(self._ask(self._wish), group="look", exclusive=True, exit_on_error=False)
+        self.run_worker(self._load_preview(self._request), group="look", exclusive=True, exit_on_error=False)
 
-    async def _ask(self, wish: SyncRequest) -> None:
-        self._found = await self._look(wish)
-        if isinstance(self._found, Preview):
-            files = (step for step in self._found.steps if not is_folder_key(step.key))
+    async def _load_preview(self, request: SyncRequest) -> None:
+        self._preview = await self._dry_run(request)
+        if isinstance(self._preview, Preview):
+            files = (step for step in self._preview.steps if not is_folder_key(step.key))
             self._steps = {str(number): step for number, step in enumerate(files)}
         self._draw()
 
     def _draw(self) -> None:
-        found = self._found
-        removes = ("remove nothing", _REMOVES[self._wish.leads])
-        way = chosen("tab", _WAYS_SHOWN, _WAYS.index(self._wish.leads))
-        self._above.set_lines([way, chosen("x  ", removes, int(self._wish.removes))])
+        found = self._preview
+        removes = ("remove nothing", _REMOVE_LABELS[self._request.direction])
+        way = chosen("tab", _DIRECTION_LABELS, _DIRECTIONS.index(self._request.direction))
+        self._above.set_lines([way, chosen("x  ", removes, int(self._request.removes))])
         if found is None:
             nothing = cell("comparing ...", "accent")
         elif isinstance(found, str):
             nothing = cell(found, "bad")
         elif found.kept:
-            side = "here" if self._wish.leads == "down" else "in the store"
+            side = "here" if self._request.direction == "down" else "in the cluster"
             nothing = cell(f"Nothing to do; only {side}: {fmt.plural(found.kept, 'file')}.")
         else:
-            nothing = cell("Nothing to do." if found.notes else "Both sides are the same.", "good")
+            nothing = cell("Nothing to do." if found.notes else "Both sides are in sync.", "good")
         self.table.set_rows(list(self._steps), self._cells, empty=[nothing])
-        self._below.set_lines(self._sums())
+        self._below.set_lines(self._footer_lines())
 
-    def _sums(self) -> list[Cell]:
+    def _footer_lines(self) -> list[Cell]:
         lines: list[Cell] = []
-        if isinstance(self._found, Preview):
-            notes = [cell(fmt.printable(text), "warn") for text in self._found.notes[:NOTES_SHOWN]]
+        if isinstance(self._preview, Preview):
+            notes = [cell(fmt.printable(text), "warn") for text in self._preview.notes[:NOTES_SHOWN]]
             lines += self.paragraphs(notes, self.size.width - 12)
         if self._steps:
             counts = Counter(step.act for step in self._steps.values())
-            size = fmt.size(sum(step.size for step in self._moving()))
+            size = fmt.size(sum(step.size for step in self._transfer_steps()))
             lines.append(cell(f"It will {done_words(counts, would=True)}; {size} to move.", "strong"))
         go = [("enter", "Synchronise")] if self._steps else []
         return [(), *lines, self.buttons([*go, ("tab", "Direction"), ("x", "Removing"), ("esc", "Cancel")])]
 
     def _cells(self, row: str) -> Row:
         step = self._steps[row]
-        words = {"remove": "remove there", "delete": "delete here", "conflict": "keep both", "touch": "set the date"}
+        words = {"remove": "remove there", "delete": "delete here", "conflict": "keep both", "touch": "set the mtime"}
         name = step.key.removeprefix(self._pair.key)
         if step.act == "rename":
             name = f"{step.other.rpartition('/')[2]} {self.glyphs.into} {name}"
-        newer = isinstance(self._found, Preview) and step.key in self._found.newer
+        newer = isinstance(self._preview, Preview) and step.key in self._preview.newer
         return {
             "act": cell(words.get(step.act, SYNCHRONISED[step.act][1]), _TONES.get(step.act, "")),
             "name": (("replaces a newer one: " * newer, "warn"), (fmt.printable(name), "")),

@@ -1,4 +1,4 @@
-"""Reading folders of this machine, and comparing and synchronising them with the store."""
+"""Background work of the local pane: read local directories, and compare and sync them with the cluster."""
 
 from __future__ import annotations
 
@@ -34,15 +34,18 @@ if TYPE_CHECKING:
     from dfs_tui.files.preview import FilePreview, Missing
     from dfs_tui.widgets.filter import Filter
 
-LONG_S = 7 * 86400.0  # all files may have to be read or sent
+SYNC_TIMEOUT_S = 7 * 86400.0  # timeout for a comparison or sync, which may have to read or send every file
 PROBLEMS_NOTED_MAX = 20
 
 
-# -- a folder of this machine
+# -- local directories
 
 
 async def read_folder(path: str, order: Order, filtered: Filter, wall_s: float) -> KeyIndex:
-    """The files and folders in a folder. SourceError: it cannot be read, or the disk does not answer."""
+    """List the local directory `path`, sorted and filtered.
+
+    Raises SourceError if it cannot be read or the disk does not respond in time.
+    """
     return await local_fs.with_deadline(local_fs.READ_S, lambda: _read_folder(path, order, filtered, wall_s))
 
 
@@ -62,20 +65,20 @@ def _read_folder(path: str, order: Order, filtered: Filter, wall_s: float) -> Ke
 def _entries(listed: Iterator[os.DirEntry[str]]) -> Iterator[KeyEntry]:
     for each in listed:
         try:
-            is_folder, facts = each.is_dir(), each.stat()
-        except OSError:  # a link that leads nowhere
+            is_folder, stat = each.is_dir(), each.stat()
+        except OSError:  # a dangling symlink
             try:
-                is_folder, facts = False, each.stat(follow_symlinks=False)
-            except OSError:  # it was just removed
+                is_folder, stat = False, each.stat(follow_symlinks=False)
+            except OSError:  # the file has just been removed
                 continue
-        size = 0 if is_folder else facts.st_size
-        at_ms = max(facts.st_mtime_ns, 0) // 10**6
-        name = each.name if each.name.isascii() else key_part(each.name)  # there may be very many
+        size = 0 if is_folder else stat.st_size
+        at_ms = max(stat.st_mtime_ns, 0) // 10**6
+        name = each.name if each.name.isascii() else key_part(each.name)  # fast path for large directories
         yield KeyEntry(f"{name}/" if is_folder else name, 0, size, 0, 0, at_ms, 0, copies=-1)
 
 
 async def look(path: str, entry: KeyEntry, width: int, height: int, text_bytes: int) -> FilePreview | str:
-    """What a file of this machine looks like in a window of this size, or why it cannot be read."""
+    """Return the preview of a local file for a window of this size, or an error message."""
 
     def read(piece: Missing) -> Awaitable[bytes]:
         return local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, lambda: _read_piece(path, piece))
@@ -85,23 +88,27 @@ async def look(path: str, entry: KeyEntry, width: int, height: int, text_bytes: 
 
 def _read_piece(path: str, piece: Missing) -> bytes:
     try:
-        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:  # a pipe
+        # Without O_NONBLOCK, opening a named pipe would hang.
+        with open(path, "rb", opener=lambda name, flags: os.open(name, flags | os.O_NONBLOCK)) as file:
             file.seek(piece.start)
             found = file.read(piece.end - piece.start)
     except OSError as error:
         raise SourceError(error.strerror or str(error)) from error
     if len(found) < piece.end - piece.start:
-        raise SourceError("it was changed meanwhile; look again")
+        raise SourceError("the file changed while it was being read; try again")
     return found
 
 
 async def nearest_folder(path: str) -> str:
-    """This folder, or the nearest one above it that exists. SourceError: the disk does not answer."""
+    """Return `path` if it is a directory, otherwise its nearest existing ancestor.
+
+    Raises SourceError if the disk does not respond in time, or if `path` is relative and the working directory is gone.
+    """
 
     def nearest() -> str:
         try:
             folder = Path(path).absolute()
-        except OSError as error:  # the folder of this process is gone
+        except OSError as error:  # the working directory has been deleted
             raise SourceError(f"{path}: {error.strerror}") from error
         while not folder.is_dir() and folder != folder.parent:
             folder = folder.parent
@@ -113,8 +120,8 @@ async def nearest_folder(path: str) -> str:
 # -- comparing
 
 
-class _Heard:
-    """Passes the results of `check_folder` on to a comparison."""
+class _ComparisonWatcher:
+    """A watcher for `check_folder` that records each result in a `Comparison`."""
 
     def __init__(self, bridge: Bridge, found: Comparison) -> None:
         self._bridge, self._found = bridge, found
@@ -132,36 +139,37 @@ class _Heard:
             self._bridge.note(Level.WARNING, f"Not compared: {problem.text}")
 
 
-async def compare(bridge: Bridge, found: Comparison, said: Callable[[Comparison], str]) -> None:
-    """Compare the contents of two folders, as `dfs-core check` does, but read only files that may have changed.
+async def compare(bridge: Bridge, found: Comparison, summarise: Callable[[Comparison], str]) -> None:
+    """Compare a local directory with a cluster folder, and record the results in `found`.
 
-    `said`: the result in words.
+    This works like `dfs-core check`, but reads only files that may have changed. `summarise` formats the result for the
+    log.
     """
     shown = fmt.tilde(found.path)
     line, again = f"dfs-core check {fmt.in_a_shell(shown)} {shell_word(found.key)}", "In Keys (4), = compares again."
-    with bridge.doing(line, f"{shown} was not compared", again) as doing:
-        await nearest_folder(found.path)  # a disk that does not answer is noticed here
-        await bridge.source.ask(lambda client: _compare(client, bridge, found), wait_s=LONG_S)
+    with bridge.doing(line, f"{shown} was not compared", again) as action:
+        await nearest_folder(found.path)  # fails quickly if the disk does not respond
+        await bridge.source.ask(lambda client: _compare(client, bridge, found), wait_s=SYNC_TIMEOUT_S)
         found.at_s = bridge.wall()
-        doing.outcome = said(found)
-        doing.said = f"{shown} and {found.key}: {doing.outcome}"
+        action.outcome = summarise(found)
+        action.said = f"{shown} and {found.key}: {action.outcome}"
 
 
 async def _compare(client: Client, bridge: Bridge, found: Comparison) -> None:
-    from dfs_core.client.folders.check import check_folder  # these load SQLite, which the first picture does not need
+    from dfs_core.client.folders.check import check_folder  # imported here: loading SQLite would slow the start
     from dfs_core.client.folders.store import remembering
     from dfs_core.client.tree import Root
 
     async with remembering(client, is_needed=True) as seen:
         root = Root(found.path, found.key.rstrip("/"), folder=True)
-        await check_folder(client, root, _Heard(bridge, found), seen=seen)
+        await check_folder(client, root, _ComparisonWatcher(bridge, found), seen=seen)
 
 
-# -- synchronising
+# -- syncing
 
 
 class Pair(NamedTuple):
-    """A folder of this machine, and one of the store with a slash at the end."""
+    """A local directory (`path`) and the cluster folder to compare or sync it with (`key`, ending in a slash)."""
 
     path: str
     key: str
@@ -172,39 +180,42 @@ class Pair(NamedTuple):
 
 
 class SyncRequest(NamedTuple):
-    """How to synchronise. `leads`: `up`, `down` or `both`, as `policy.Direction` has them."""
+    """The options of a sync. `direction` is "up", "down" or "both", and `removes` corresponds to `--delete`."""
 
-    leads: str
+    direction: str
     removes: bool = False
 
     def line(self, pair: Pair) -> str:
-        """The same as a command."""
-        way = "" if self.leads == "up" else f" --{self.leads}"
+        """Return the equivalent `dfs-core sync` command line for `pair`."""
+        way = "" if self.direction == "up" else f" --{self.direction}"
         shown = fmt.in_a_shell(fmt.tilde(pair.path))
         return f"dfs-core sync {shown} {shell_word(pair.key)}{way}{' --delete' * self.removes}"
 
 
 class Preview(NamedTuple):
-    """What a run would do, and what it would ask or could not read."""
+    """The result of a sync's dry run: the planned steps, and notes about needed confirmations and unreadable files."""
 
     steps: list[Synced]
     notes: list[str]
-    newer: Collection[str] = ()  # keys whose content has a later date than what replaces it
-    kept: int = 0  # files that only the changed side has
+    newer: Collection[str] = ()  # keys that would be overwritten by a local file with an older mtime
+    kept: int = 0  # files that exist only at the destination and would be kept
 
 
-class _Watcher:
-    """Collects what `Synchroniser` reports. `tell` gets the bytes that were moved so far."""
+class _SyncWatcher:
+    """Collects the steps, notes and errors that a `Synchroniser` reports.
 
-    def __init__(self, tell: Callable[[int], None]) -> None:
+    `report` is called with the number of bytes transferred so far.
+    """
+
+    def __init__(self, report: Callable[[int], None]) -> None:
         self.steps: list[Synced] = []
         self.counts: Counter[str] = Counter()
         self.notes: list[str] = []
         self.problems: list[str] = []
-        self._tell, self._moved, self._shown = tell, 0, 0
+        self._report, self._moved, self._shown = report, 0, 0
 
     def begin(self) -> None:
-        """Begin, or after a pause begin again: what is done already does not come again."""
+        """Reset for a new attempt, as after a pause. Completed steps are kept, because they are not reported again."""
         self._moved = 0
         self.notes.clear()
         self.problems.clear()
@@ -220,40 +231,48 @@ class _Watcher:
         self.notes.append(fact_of(text))
 
     def begins(self, total: int) -> None:
-        """The preview has told how much it is."""
+        """Ignore the total, which is already known from the preview."""
 
     def moved(self, count: int) -> None:
         self._moved += count
         self._shown = max(self._shown, self._moved)
-        self._tell(self._shown)
+        self._report(self._shown)
 
 
 def _synchroniser(
-    client: Client, pair: Pair, wish: SyncRequest, watcher: _Watcher, *, dry_run: bool = False, confirmed: int = 0
+    client: Client,
+    pair: Pair,
+    request: SyncRequest,
+    watcher: _SyncWatcher,
+    *,
+    dry_run: bool = False,
+    confirmed: int = 0,
 ) -> Synchroniser:
     from dfs_core.client.folders.command_policy import Direction, sync_policy
     from dfs_core.client.folders.plan import SyncOptions
     from dfs_core.client.folders.sync import Synchroniser
 
-    options = SyncOptions(sync_policy(Direction(wish.leads), delete=wish.removes), dry_run=dry_run, confirmed=confirmed)
+    options = SyncOptions(
+        sync_policy(Direction(request.direction), delete=request.removes), dry_run=dry_run, confirmed=confirmed
+    )
     return Synchroniser(client, Path(pair.path), pair.key, options, watcher)
 
 
-async def preview(bridge: Bridge, pair: Pair, wish: SyncRequest) -> Preview | str:
-    """What synchronising would do, or why that is not known."""
+async def preview(bridge: Bridge, pair: Pair, request: SyncRequest) -> Preview | str:
+    """Do a dry run of the sync and return what it would change, or an error message."""
     from dfs_core.client.folders.change_detection import newer_side
 
-    watcher = _Watcher(lambda _: None)
+    watcher = _SyncWatcher(lambda _: None)
     planned: list[Step] = []
 
     async def run(client: Client) -> None:
-        synchroniser = await asyncio.to_thread(_synchroniser, client, pair, wish, watcher, dry_run=True)
+        synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, dry_run=True)
         synchroniser.begins = planned.extend
         await synchroniser.run()
 
     async def ask() -> Preview:
-        await nearest_folder(pair.path)  # a disk that does not answer is noticed here
-        await bridge.source.ask(run, wait_s=LONG_S)
+        await nearest_folder(pair.path)  # fails quickly if the disk does not respond
+        await bridge.source.ask(run, wait_s=SYNC_TIMEOUT_S)
         kept = sum(step.act == "keep" and not step.is_folder for step in planned)
         both = [(found, entry) for (_, found, entry), act, _ in planned if act == "store" and found and entry]
         newer = {entry.key for found, entry in both if newer_side(found, entry) == "store"}
@@ -263,61 +282,67 @@ async def preview(bridge: Bridge, pair: Pair, wish: SyncRequest) -> Preview | st
 
 
 async def synchronise(
-    bridge: Bridge, pair: Pair, wish: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0
+    bridge: Bridge, pair: Pair, request: SyncRequest, sizes: Mapping[str, int], confirmed: int = 0
 ) -> Unconfirmed | None:
-    """Make both folders the same. It is a transfer that can be paused and cancelled; repeated, it goes on.
+    """Sync `pair` as a transfer that can be paused and cancelled. Running it again continues where it stopped.
 
-    `sizes`: of the files to move, by key. Returned is the question that must be answered before the rest is done.
-    `confirmed`: the answer to it.
+    `sizes` maps the keys to transfer to their sizes, for the progress bar.
+
+    Returns None, or the `Unconfirmed` error if the sync held back changes that the user must confirm, such as a mass
+    deletion. To confirm them, call this again with `confirmed` set to the error's `count`.
     """
     from dfs_core.client.folders.sync import Unconfirmed
 
-    name, way = bridge.own.new_id(), Way.RETRIEVE if wish.leads == "down" else Way.STORE
+    name, way = bridge.own.new_id(), Way.RETRIEVE if request.direction == "down" else Way.STORE
     shown = fmt.tilde(pair.path)
     size_bytes, files = sum(sizes.values()), max(len(sizes), 1)
     bridge.receive(TransferQueued(name, way, pair.key, size_bytes, files, frozenset(sizes), shown))
-    watcher = _Watcher(lambda moved: bridge.receive(TransferAdvanced(name, moved, 0)))
-    doubts: list[Unconfirmed] = []
+    watcher = _SyncWatcher(lambda moved: bridge.receive(TransferAdvanced(name, moved, 0)))
+    questions: list[Unconfirmed] = []
     began = time.monotonic()
 
     async def run(client: Client) -> None:
         watcher.begin()
-        synchroniser = await asyncio.to_thread(_synchroniser, client, pair, wish, watcher, confirmed=confirmed)
+        synchroniser = await asyncio.to_thread(_synchroniser, client, pair, request, watcher, confirmed=confirmed)
         try:
             await synchroniser.run()
-        except Unconfirmed as doubt:
-            doubts.append(doubt)
+        except Unconfirmed as question:
+            questions.append(question)
 
-    with bridge.doing(wish.line(pair), f"{pair.shown} are not the same yet", "ctrl+s in Keys (4) goes on.") as doing:
+    with bridge.doing(
+        request.line(pair), f"{pair.shown} are not in sync yet", "ctrl+s in Keys (4) resumes the sync."
+    ) as action:
         try:
             with bridge.own.under_way(name) as gate:
                 bridge.receive(TransferAdvanced(name, 0, 0))
-                await gate.run_unpaused(lambda: bridge.source.ask(run, wait_s=LONG_S))
+                await gate.run_unpaused(lambda: bridge.source.ask(run, wait_s=SYNC_TIMEOUT_S))
         except asyncio.CancelledError:
-            bridge.receive(TransferEnded(name, TransferState.CANCELLED, f"{done_words(watcher.counts)} before that"))
+            bridge.receive(
+                TransferEnded(name, TransferState.CANCELLED, f"{done_words(watcher.counts)} before the cancellation")
+            )
             raise
         except SourceError as error:
-            bridge.receive(TransferEnded(name, TransferState.FAILED, f"{error}. ctrl+s in Keys goes on"))
+            bridge.receive(TransferEnded(name, TransferState.FAILED, f"{error}. ctrl+s in Keys resumes the sync"))
             raise
         for text in (*watcher.notes, *watcher.problems)[:PROBLEMS_NOTED_MAX]:
             bridge.note(Level.WARNING, text)
-        doing.outcome = done_words(watcher.counts)
-        doing.said = f"{pair.shown}: {doing.outcome} in {fmt.duration(time.monotonic() - began)}"
+        action.outcome = done_words(watcher.counts)
+        action.said = f"{pair.shown}: {action.outcome} in {fmt.duration(time.monotonic() - began)}"
         if watcher.problems:
-            doing.failed, doing.level = True, Level.ERROR
-            doing.outcome = f"{fmt.plural(len(watcher.problems), 'file')} not synchronised: {watcher.problems[0]}"
-        state = TransferState.FAILED if doing.failed else TransferState.DONE
-        bridge.receive(TransferEnded(name, state, doing.outcome, shown))
-    return doubts[0] if doubts else None
+            action.failed, action.level = True, Level.ERROR
+            action.outcome = f"{fmt.plural(len(watcher.problems), 'file')} not synced: {watcher.problems[0]}"
+        state = TransferState.FAILED if action.failed else TransferState.DONE
+        bridge.receive(TransferEnded(name, state, action.outcome, shown))
+    return questions[0] if questions else None
 
 
-def fact_of(doubt: str) -> str:
-    """What the guard of `sync` has found, without the options of the command that follow."""
-    return doubt.partition(". With --")[0]
+def fact_of(warning: str) -> str:
+    """Return a warning of the sync's delete guard without its closing advice about command-line options."""
+    return warning.partition(". With --")[0]
 
 
 def done_words(counts: Counter[str], *, would: bool = False) -> str:
-    """What was done, or would be, in one line."""
-    words = {act: said[would] for act, said in SYNCHRONISED.items()}
-    said = [f"{words[act]} {fmt.plural(counts[act], 'file')}" for act in words if counts[act]]
-    return ", ".join(said) or "nothing had to be done"
+    """Summarise the steps of a sync in one line: as done or, if `would` is set, as planned."""
+    words = {act: forms[would] for act, forms in SYNCHRONISED.items()}
+    parts = [f"{words[act]} {fmt.plural(counts[act], 'file')}" for act in words if counts[act]]
+    return ", ".join(parts) or "nothing had to be done"

@@ -1,4 +1,4 @@
-"""The list of files of this machine, beside that of the store."""
+"""The table of the local pane, which is shown next to the cluster's files in the Keys view."""
 
 from __future__ import annotations
 
@@ -18,59 +18,59 @@ if TYPE_CHECKING:
 
 
 class MachineTable(KeysTable):
-    """Shows what `Sides` knows."""
+    """The table of local files. It displays the state of the `LocalPaneActions` controller."""
 
-    def __init__(self, sides: Sides) -> None:
+    def __init__(self, controller: Sides) -> None:
         super().__init__("machine", MACHINE_COLUMNS, sorts="app")
-        self._sides = sides
+        self._controller = controller
 
     def action_leave_folder(self) -> None:
         self.post_message(ActionRequested("leave_here"))
 
     def watch_has_focus(self, has_focus: bool) -> None:
-        """Other keys work on this side, so the footer changes."""
+        """Make the app update the footer when the focus changes, because the local pane has its own key bindings."""
         super().watch_has_focus(has_focus)
         self.post_message(CursorMoved(self.table, self.cursor_id))
 
-    # -- the store's side
+    # -- additions to the cluster's table
 
     def columns_beside(self, columns: Sequence[Column]) -> Sequence[Column]:
-        """The columns for the store's list."""
-        return columns if self._sides.comparison is None else compared(columns)
+        """Return the cluster table's `columns`, plus the comparison column while a comparison is shown."""
+        return columns if self._controller.comparison is None else compared(columns)
 
     def cells_beside(self, row: str) -> Row:
-        """What the store's list shows of the comparison."""
-        found = self._sides.comparison
+        """Return the comparison cell to add to `row` of the cluster's table, or {} if no comparison is shown."""
+        found = self._controller.comparison
         return {} if found is None else {"like": like_cell(found.in_store(row), machine=False)}
 
     # -- drawing
 
-    def show(self, picture: ViewModel) -> None:
-        """Draw what changed."""
-        folder, found = self._sides.folder, self._sides.comparison
-        index, glyphs = folder.index, picture.glyphs
-        marks = picture.row_marks["machine"]
+    def show(self, view_model: ViewModel) -> None:
+        """Update the table's rows, columns and title from the current state."""
+        folder, found = self._controller.folder, self._controller.comparison
+        index, glyphs = folder.index, view_model.glyphs
+        marks = view_model.row_marks["machine"]
         self.marked = marks
         self.set_columns(MACHINE_COLUMNS if found is None else compared(MACHINE_COLUMNS))
         wide = self.name_width("key")
 
         def cells(row: str) -> Row:
             like = found.on_machine(folder.path, row) if found is not None else None
-            return machine_cells(row, index, like, picture.wall_s, glyphs, wide)
+            return machine_cells(row, index, like, view_model.wall_s, glyphs, wide)
 
         self.ordering = index.order.shown
-        shown = fmt.clip_middle(fmt.printable(fmt.tilde(folder.path or self._sides.reading)), 40, glyphs.ellipsis)
-        said = [f"{fmt.count(len(index.visible))} of {fmt.count(len(index.entries))}"] if index.filter else []
-        said += [f"{fmt.count(len(marks))} marked"] if marks else []
+        shown = fmt.clip_middle(fmt.printable(fmt.tilde(folder.path or self._controller.reading)), 40, glyphs.ellipsis)
+        subtitle = [f"{fmt.count(len(index.visible))} of {fmt.count(len(index.entries))}"] if index.filter else []
+        subtitle += [f"{fmt.count(len(marks))} marked"] if marks else []
         if found is not None:
             so_far = f"comparing, {fmt.count(found.counts.total())} so far"
-            said.append(f"compared {fmt.clock(found.at_s)[:5]}" if found.at_s else so_far)
-        self.set_title(f"This machine {glyphs.crumb} {shown}", f" {glyphs.dot} ".join(said))
+            subtitle.append(f"compared {fmt.clock(found.at_s)[:5]}" if found.at_s else so_far)
+        self.set_title(f"This machine {glyphs.crumb} {shown}", f" {glyphs.dot} ".join(subtitle))
         self.set_rows(folder.rows, cells, empty=self._empty_text())
 
     def _empty_text(self) -> list[Cell]:
-        if self._sides.reading:
+        if self._controller.reading:
             return [cell("reading ...", "accent")]
-        if self._sides.folder.index.filter:
+        if self._controller.folder.index.filter:
             return [cell("No file matches.", "strong"), (), cell("esc clears the filter", "dim")]
-        return [cell("This folder is empty.", "strong")]
+        return [cell("This directory is empty.", "strong")]

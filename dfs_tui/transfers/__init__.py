@@ -1,1 +1,1 @@
-"""Storing, retrieving and dropping files."""
+"""Uploads and downloads in the dashboard: their dialogs, drag and drop, and the Transfers view."""

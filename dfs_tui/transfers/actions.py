@@ -1,7 +1,8 @@
-"""Storing and retrieving files, and actions on transfers.
+"""Actions that start uploads and downloads, open downloaded files, and pause, cancel or retry transfers.
 
-In a browser, a retrieved file becomes a download: it is first written and verified in a private folder of this machine,
-then sent to the browser. The folder is deleted after that, and at the latest when the dashboard ends.
+When the dashboard runs in a browser, a retrieved file is first written to a private temporary directory on this machine
+and verified there, and then sent to the browser as a download. The directory is deleted afterwards, at the latest when
+the dashboard exits.
 """
 
 from __future__ import annotations
@@ -35,39 +36,45 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.path_completion import expand, user_home
 from dfs_tui.widgets.text_dialog import TextDialog
 
-LOOK_S = 2.0  # between two looks whether an opened file was changed
+LOOK_S = 2.0  # interval between checks whether an opened file has been modified
 
 
 class Transfers(Controller):
-    """Each action opens a dialog that says what will happen. Transfers run in the background."""
+    """The controller for uploads and downloads.
+
+    A dialog shows what a transfer will do before it starts. The transfer itself runs in the background.
+    """
 
     def prepare(self) -> None:
         self.downloads = downloads()
-        self._asked_places = 0  # counts retrieves, so that one that ends late does not bring back an older folder
-        self._kept: PrivateFolder | None = None
-        self._delivering: dict[str, Path] = {}  # by Textual's key of the delivery
+        # Numbers the download requests, so that one that finishes late does not restore an older default directory.
+        self._download_serial = 0
+        self._private_dir: PrivateFolder | None = None
+        self._delivering: dict[str, Path] = {}  # temporary directories of browser downloads, by Textual's delivery key
 
     # -- storing and retrieving
 
     async def restore_downloads(self, place: str) -> None:
-        """Retrieve to the folder of the last run, if it still exists."""
+        """Make `place`, the download directory saved by the previous session, the default again if it still exists."""
         before = self.downloads
         there = await local_fs.is_folder(place)
-        if self.downloads != before:  # the user chose another folder meanwhile
+        if self.downloads != before:  # the user has chosen another directory in the meantime
             return
         if there:
             self.downloads = place
         else:
-            self.bridge.note(Level.INFO, f"{place} is no longer a folder; files are retrieved to {self.downloads}")
+            self.bridge.note(Level.INFO, f"{place} is no longer a directory; downloads go to {self.downloads}")
 
     def do_store(self) -> None:
         self.open_store()
 
     def open_store(self, paths: Sequence[str] = (), folder: str = "", excluded: Excluded = ALL) -> None:
-        """Open the store dialog with these paths. `folder` and `excluded`: the initial values of its fields;
-        without a folder, the one that is open in Keys.
+        """Open the upload dialog with the local `paths`.
+
+        `folder` and `excluded` are the initial values of its fields. `folder` defaults to the folder that is open in
+        the Keys view.
         """
-        from dfs_tui.transfers.store_dialog import StoreDialog  # dialogs are imported when one is opened
+        from dfs_tui.transfers.store_dialog import StoreDialog  # imported on first use, for a faster start
 
         if why_not := self.why_not_store():
             self.say(why_not, Level.WARNING)
@@ -83,51 +90,61 @@ class Transfers(Controller):
             glyphs=self.glyphs,
             folder=folder,
             excluded=excluded,
-            practice=self._practice if self.app.preferences.guided else None,
+            practice=self._make_samples if self.app.preferences.guided else None,
         )
         self.ask(dialog, self._store)
 
     def why_not_store(self) -> str:
-        """Why nothing can be stored now; empty: it can."""
+        """Return a message that explains why uploads are not possible now, or "" if they are."""
         if not self.app.offers("store"):
             return "Nothing can be stored: this dashboard was opened with --read-only."
         if self.bridge.picture(self.glyphs).view.connection is not Connection.LIVE:
-            return "No node answers, so nothing can be stored now. 1 shows the nodes."
+            return "No node is reachable, so nothing can be stored now. 1 shows the nodes."
         if not self.bridge.view.can_store:
-            return "Too few nodes answer each other, so nothing can be stored now. 2 shows the nodes, S starts one."
+            return "Too few nodes are connected, so nothing can be stored now. 2 shows the nodes, S starts one."
         return ""
 
-    def _practice(self) -> Path:
-        from dfs_tui.transfers.sample_files import make_pictures  # few need it
+    def _make_samples(self) -> Path:
+        from dfs_tui.transfers.sample_files import make_pictures  # imported here: few sessions need it
 
-        return make_pictures(self._folder())
+        return make_pictures(self._temp_dir())
 
     def _store(self, request: StoreRequested) -> None:
-        slowly = self._kept is not None and Path(request.origin).parent == self._folder()
+        slowly = self._private_dir is not None and Path(request.origin).parent == self._temp_dir()
         self.run(self._store_all(replace(request, slowly=slowly)), "store", "transfers")
 
     async def _store_all(self, request: StoreRequested) -> None:
-        """Store files. Changes of opened ones are then no longer missing in the cluster."""
+        """Upload the requested files. On success, record edited copies of opened files as stored, so they can be
+        deleted.
+        """
         states: dict[Path, int] = {}
-        if self._kept is not None:
-            paths = (Path(file.path) for file in request.plan.files if file.path.startswith(f"{self._kept.path}/"))
+        if self._private_dir is not None:
+            paths = (
+                Path(file.path) for file in request.plan.files if file.path.startswith(f"{self._private_dir.path}/")
+            )
             states = {path: changed_at(path) for path in paths if path.exists()}
         if await self.bridge.own.store(request):
             for path, at in states.items():
                 note_stored(path, at)
 
     def free_space(self, key: str) -> tuple[int, int]:
-        """How many copies a file or folder is to have, and the free bytes for copies of any file; -1: not known."""
-        picture = self.bridge.picture(self.glyphs)
-        newest, copies = picture.view.freshest, picture.wanted.of(key)
+        """Return the target number of copies for `key`, and the cluster's raw free space in bytes (-1 if unknown).
+
+        The space is counted before replication, so an upload needs its size times the number of copies.
+        """
+        view_model = self.bridge.picture(self.glyphs)
+        newest, copies = view_model.view.freshest, view_model.wanted.of(key)
         if newest is None:
             return copies, -1
         if newest.report.room.free_bytes >= 0:
-            return copies, newest.report.room.free_bytes * picture.copies_wanted
-        return copies, sum(max(peer.free, 0) for peer in newest.report.peers) or -1  # an older node
+            return copies, newest.report.room.free_bytes * view_model.copies_wanted
+        return copies, sum(max(peer.free, 0) for peer in newest.report.peers) or -1  # an older node reports no total
 
     def retrieve_to(self, place: str, if_exists: IfExists) -> None:
-        """Retrieve the selected keys to this place: one at once, several after a dialog with their size."""
+        """Download the selected keys to the local path `place`.
+
+        A single key starts immediately. For several keys, or if `place` is empty, a dialog first shows their size.
+        """
         entries = self.app.keys.selected_entries()
         if len(entries) == 1 and place:
             self.retrieve((RetrieveRequested(entries[0].key, entries[0].size, place, if_exists=if_exists),))
@@ -153,27 +170,30 @@ class Transfers(Controller):
     def ask_place(
         self, entries: Sequence[KeyEntry], place: str, if_exists: IfExists = IfExists.NUMBER, name: str = ""
     ) -> None:
-        """Ask where to write these files. `name`: the proposed name of a single one, if it is not that of its key."""
+        """Ask the user where to download `entries`, proposing the path `place`, and then start the downloads.
+
+        `name` is the file name to propose for a single entry, if it should differ from the last part of the key.
+        """
         dialog = RetrieveDialog(entries, place, local_fs.list_folder, self.glyphs, name=name, if_exists=if_exists)
         self.ask(dialog, self.retrieve)
 
-    def retrieve(self, wishes: Sequence[RetrieveRequested]) -> list[Worker[None]]:
-        """Retrieve what a dialog was confirmed with. Returns the tasks that do it."""
+    def retrieve(self, requests: Sequence[RetrieveRequested]) -> list[Worker[None]]:
+        """Start a download for each request, and return the workers that run them."""
         if self.app.is_web:
-            begun = [self.run(self._deliver(request), "retrieve", "transfers") for request in wishes]
+            workers = [self.run(self._deliver(request), "retrieve", "transfers") for request in requests]
         else:
-            self._asked_places += 1
-            if wishes[0].place.endswith("/"):
-                self.downloads = wishes[0].base or wishes[0].place
-            begun = [
-                self.run(self._retrieve(self._as_listed(request), self._asked_places), "retrieve", "transfers")
-                for request in wishes
+            self._download_serial += 1
+            if requests[0].place.endswith("/"):
+                self.downloads = requests[0].base or requests[0].place
+            workers = [
+                self.run(self._retrieve(self._as_listed(request), self._download_serial), "retrieve", "transfers")
+                for request in requests
             ]
         self.app.lists.unmark()
-        return begun
+        return workers
 
     def _as_listed(self, request: RetrieveRequested) -> RetrieveRequested:
-        """The request for what is on screen, which may be the past."""
+        """Return `request` adjusted to the listing on screen, which may show past versions instead of current ones."""
         past, listed = self.bridge.past, self.bridge.listed
         if request.is_folder:
             return replace(request, keys=frozenset(listed.below(request.key)), at_s=past.at_s if past else 0.0)
@@ -181,57 +201,63 @@ class Transfers(Controller):
             return request
         return replace(request, version=listed.entries[request.key].version)
 
-    async def _retrieve(self, request: RetrieveRequested, asked: int) -> None:
-        """Retrieve, and remember the folder for the next file and the next run."""
+    async def _retrieve(self, request: RetrieveRequested, serial: int) -> None:
+        """Download a file or folder, and save its directory as the default for later downloads and sessions.
+
+        `serial` is the number of the request. Only the most recent request changes the default.
+        """
         path = await self.bridge.own.retrieve(request)
-        if path and asked == self._asked_places:
+        if path and serial == self._download_serial:
             self.downloads = folder_of(path, request.base)
             self.app.preferences.change(place=self.downloads)
 
-    # -- downloads of a browser
+    # -- downloads in a browser
 
     async def _deliver(self, request: RetrieveRequested) -> None:
-        """Retrieve into a private folder, then send the file to the browser. Sends nothing if that failed."""
-        folder = Path(await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._folder())))
+        """Download a file to a temporary directory, then send it to the browser. Send nothing if the download fails."""
+        directory = Path(await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir())))
         self.bridge.own.in_browser = True
         try:
-            await self.bridge.own.retrieve(replace(request, place=f"{folder}/", base=""))
-            files = await asyncio.to_thread(lambda: list(folder.iterdir()))
+            await self.bridge.own.retrieve(replace(request, place=f"{directory}/", base=""))
+            files = await asyncio.to_thread(lambda: list(directory.iterdir()))
             for file in files:
                 key = self.app.deliver_binary(file, save_filename=file.name, mime_type="application/octet-stream")
                 if key is not None:
-                    self._delivering[key] = folder
+                    self._delivering[key] = directory
         finally:
-            if folder not in self._delivering.values():
-                await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+            if directory not in self._delivering.values():
+                await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
 
-    def _folder(self) -> Path:
-        """A private folder, deleted when the dashboard ends."""
-        if self._kept is None:
-            self._kept = PrivateFolder()
-        return self._kept.path
+    def _temp_dir(self) -> Path:
+        """Return this dashboard's private temporary directory, which is created on first use and deleted on exit."""
+        if self._private_dir is None:
+            self._private_dir = PrivateFolder()
+        return self._private_dir.path
 
     async def end_delivery(self, key: str, *, failed: bool = False) -> None:
-        """Delete a file that the browser has taken or refused."""
-        if failed:
-            self.bridge.note(Level.ERROR, "The browser did not take the download; retrieve it again.")
-        folder = self._delivering.pop(key, None)
-        if folder is not None:
-            await asyncio.to_thread(shutil.rmtree, folder, ignore_errors=True)
+        """Delete the temporary copy of a file after the browser has received or rejected it.
 
-    # -- opening what was retrieved
+        `key` is Textual's key of the delivery.
+        """
+        if failed:
+            self.bridge.note(Level.ERROR, "The browser did not accept the download; retrieve the file again.")
+        directory = self._delivering.pop(key, None)
+        if directory is not None:
+            await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
+
+    # -- opening downloaded files
 
     def why_not_open(self) -> str:
-        """Why this dashboard cannot open retrieved files; empty: it can."""
+        """Return a message that explains why this dashboard cannot open downloaded files, or "" if it can."""
         if self.app.is_web:
-            return "In a browser, retrieved files are downloads: open them there."
+            return "In a browser, open retrieved files from the browser's downloads."
         return ""
 
     def do_open(self) -> None:
         self._open_file_of(self.bridge.transfers.get(self.app.pane.selected_transfer()))
 
     def open_retrieved(self) -> None:
-        """Open the selected transfer's file in Transfers; elsewhere, the file retrieved last."""
+        """Open a downloaded file: the selected one in the Transfers view, or the most recent one in any other view."""
         why_not = self.why_not_open()
         if why_not:
             self.say(why_not, Level.WARNING)
@@ -248,11 +274,14 @@ class Transfers(Controller):
         self.run(self._ask_and_open(transfer.path), "open")
 
     async def _find_editor(self) -> list[str] | None:
-        """The user's editor if there is no desktop, as over SSH; else empty. None: nothing opens files (it is said)."""
+        """Return the command of the user's terminal editor if there is no desktop (as over SSH), or [] if there is.
+
+        Returns None, after showing a warning, if neither a desktop nor an editor is available.
+        """
         why_not = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.why_not)
         editor = await local_fs.with_deadline(local_fs.DISK_TIMEOUT_S, open_with.terminal_program) if why_not else []
         if why_not and not editor:
-            self.say(f"Not opened: {why_not}; EDITOR can name a program for this terminal", Level.WARNING)
+            self.say(f"Not opened: {why_not}; set EDITOR to use a terminal editor", Level.WARNING)
             return None
         return editor
 
@@ -263,57 +292,57 @@ class Transfers(Controller):
             await self._ask_and_open(path)
 
     async def open_path(self, path: str) -> None:
-        """Open a file of this machine."""
+        """Open a local file in its default application, or in the user's editor if there is no desktop."""
         if (editor := await self._find_editor()) is not None:
             await self._open_in(editor, path)
 
     async def open_key(self, entry: KeyEntry) -> None:
-        """Open a stored file, and offer to store it whenever it was changed."""
+        """Download a file to a temporary directory and open it. Offer to upload it each time it is modified."""
         if (editor := await self._find_editor()) is None:
             return
-        folder = await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._folder()))
+        directory = await asyncio.to_thread(lambda: tempfile.mkdtemp(dir=self._temp_dir()))
         cluster = self.app.clusters.shown
-        path = await self.bridge.own.retrieve(RetrieveRequested(entry.key, entry.size, f"{folder}/", entry.version))
+        path = await self.bridge.own.retrieve(RetrieveRequested(entry.key, entry.size, f"{directory}/", entry.version))
         if not path:
             return
         seen = changed_at(Path(path))
         note_opened(Path(path), seen)
         await self._open_in(editor, path)
         while True:
-            begun = TaskOrigin(self.bridge, self.app.key_at, None)
-            BEGUN.set(begun)  # the dialog opens when nothing was typed since the last look
+            origin = TaskOrigin(self.bridge, self.app.key_at, None)
+            BEGUN.set(origin)  # open the dialog only if the user has typed nothing since the last check
             await asyncio.sleep(LOOK_S)
-            with contextlib.suppress(OSError):  # some programs replace the file, so it is gone for a moment
+            with contextlib.suppress(OSError):  # some editors replace the file, so it may be missing briefly
                 now = changed_at(Path(path))
                 here = self.app.clusters.shown == cluster and self.bridge.view.can_store
-                if now != seen and here and not self.is_typing(begun):
+                if now != seen and here and not self.is_typing(origin):
                     seen = now
                     self.open_store((path,), entry.key)
 
     @property
     def unstored(self) -> list[Path]:
-        """What was changed or written beside opened files and is not stored. It stays when the dashboard ends."""
-        return self._kept.unstored() if self._kept is not None else []
+        """The opened files that were modified, or created next to them, and not uploaded. They are kept on exit."""
+        return self._private_dir.unstored() if self._private_dir is not None else []
 
     async def _ask_and_open(self, path: str) -> None:
-        """Open a file. Asks first if that may execute it, because anybody may have stored it."""
+        """Open a local file. If that might execute it, ask the user first, because anyone could have stored it."""
         if not await open_with.may_run(path):
             await self.bridge.own.open_file(path)
             return
         shown = fmt.clip_middle(fmt.printable(fmt.tilde(path)), 66, self.glyphs.ellipsis)
-        text = [shown, "", "By its name or its permissions this is a program: opening it may run it."]
+        text = [shown, "", "Its name or permissions suggest that this is a program: opening it may run it."]
         opens = ("o", "Open it", lambda: self.run(self.bridge.own.open_file(path), "open"))
-        missed = f"{Path(path).name} is here and may be a program: ':open' asks before it opens it."
+        missed = f"{Path(path).name} was downloaded but may be a program: type ':open' to confirm opening it."
         self.confirm("Open this program?", text, opens, danger=True, missed=missed)
 
-    # -- transfers: the marked ones, else the one under the cursor; only those of this dashboard can be changed
+    # -- actions on the marked transfers, or the one under the cursor; only our own transfers can be changed
 
     def do_transfer_detail(self) -> None:
         row = self.app.pane.selected_transfer()
         folder = watched_folders(self.bridge.view).get(row)
         if folder is not None:
             lines = watched_lines(folder, self.app.size.width - 12)
-            self.show_dialog(TextDialog("Synchronised folder", lines, self.glyphs))
+            self.show_dialog(TextDialog("Synced folder", lines, self.glyphs))
             return
         transfer = self.bridge.transfers.get(row)
         if transfer is None:
@@ -329,29 +358,33 @@ class Transfers(Controller):
         known = self.bridge.transfers
         return [known[row] for row in rows if row in known]
 
-    def _tell(self, transfers: list[Transfer], what: str, tell: Callable[[str], bool]) -> list[Transfer]:
-        """Tell the selected transfers of this dashboard. Returns them; says so if there are none."""
+    def _apply_to_own(self, transfers: list[Transfer], what: str, act: Callable[[str], bool]) -> list[Transfer]:
+        """Call `act` with the id of each transfer, and return the transfers for which it returned True.
+
+        `act` returns False for a transfer that this dashboard did not start. If no transfer is affected, show a
+        warning; `what` is its ending, such as "nothing is paused".
+        """
         if not transfers:
             self.say("No running transfer is selected.", Level.WARNING)
             return []
-        told = [transfer for transfer in transfers if tell(transfer.id)]
-        if not told:
+        affected = [transfer for transfer in transfers if act(transfer.id)]
+        if not affected:
             whose = "This transfer was" if len(transfers) == 1 else "These transfers were"
-            self.say(f"{whose} not started here, so {what} here.", Level.WARNING)
+            self.say(f"{whose} not started by this dashboard, so {what}.", Level.WARNING)
         self.app.pump()
-        return told
+        return affected
 
-    def _going(self) -> list[Transfer]:
+    def _selected_unfinished(self) -> list[Transfer]:
         return [transfer for transfer in self._selected() if not transfer.ended]
 
     def do_cancel(self) -> None:
-        if self._tell(self._going(), "nothing is cancelled", self.bridge.own.cancel):
+        if self._apply_to_own(self._selected_unfinished(), "nothing is cancelled", self.bridge.own.cancel):
             self.app.lists.unmark()
 
     def do_hold(self) -> None:
-        running = self._going()
+        running = self._selected_unfinished()
         moving = [transfer for transfer in running if transfer.state is not TransferState.PAUSED]
-        self._tell(moving or running, "nothing is paused", lambda name: self.bridge.own.hold(name) is not None)
+        self._apply_to_own(moving or running, "nothing is paused", lambda name: self.bridge.own.hold(name) is not None)
 
     def do_sooner(self) -> None:
         self._prioritise(1)
@@ -360,42 +393,45 @@ class Transfers(Controller):
         self._prioritise(-1)
 
     def _prioritise(self, step: int) -> None:
-        """Move waiting transfers forward or back. Marks stay, because one step is often not enough."""
-        waiting = [transfer for transfer in self._going() if transfer.waits]
+        """Change the priority of the selected waiting transfers by `step`.
+
+        The marks are kept, because the user often needs more than one step.
+        """
+        waiting = [transfer for transfer in self._selected_unfinished() if transfer.waits]
         if not waiting:
-            self.say("None of its files is waiting; files that are moving continue.", Level.WARNING)
+            self.say("No file is waiting: the priority only affects files that have not started.", Level.WARNING)
             return
         found = [(transfer, self.bridge.own.prioritise(transfer.id, step)) for transfer in waiting]
-        told = [(transfer.name, priority) for transfer, priority in found if priority is not None]
-        if told:
-            name, priority = told[0]
-            who = fmt.clip_middle(fmt.printable(name), 40, self.glyphs.ellipsis) if len(told) == 1 else "They"
-            self.say(priority_words(who, priority if len(told) == 1 else step, many=len(told) > 1))
+        affected = [(transfer.name, priority) for transfer, priority in found if priority is not None]
+        if affected:
+            name, priority = affected[0]
+            who = fmt.clip_middle(fmt.printable(name), 40, self.glyphs.ellipsis) if len(affected) == 1 else "They"
+            self.say(priority_words(who, priority if len(affected) == 1 else step, many=len(affected) > 1))
         else:
-            self.say("It was not started here, so its priority cannot be changed here.", Level.WARNING)
+            self.say("Only transfers started by this dashboard can change their priority.", Level.WARNING)
         self.app.pump()
 
     def do_retry(self) -> None:
-        wishes = [
+        requests = [
             request for transfer in self._selected() if (request := self.bridge.own.again(transfer.id)) is not None
         ]
-        if not wishes:
-            self.say("Only what failed or was cancelled here can be tried again.", Level.WARNING)
+        if not requests:
+            self.say("Only this dashboard's failed or cancelled transfers can be retried.", Level.WARNING)
             return
         self.app.lists.unmark()
-        for request in wishes:
+        for request in requests:
             if isinstance(request, StoreRequested):
                 self.run(self._store_all(request), "store", "transfers")
             else:
                 self.run(self.bridge.own.retrieve(request), "retrieve", "transfers")
 
     def do_tab_before(self) -> None:
-        self._turn(-1)
+        self._cycle_tab(-1)
 
     def do_tab_after(self) -> None:
-        self._turn(1)
+        self._cycle_tab(1)
 
-    def _turn(self, step: int) -> None:
+    def _cycle_tab(self, step: int) -> None:
         self.show_tab(next_tab(self.app.main(TransfersPane, "#transfers").tab, step))
 
     def do_clear(self) -> None:
@@ -403,20 +439,23 @@ class Transfers(Controller):
         self.app.pump()
 
     def show_tab(self, tab: str) -> None:
-        """Show the transfers in this state, and forget the marks of the others."""
+        """Switch the Transfers view to `tab`, which selects transfers by state, and clear the marks."""
         self.bridge.row_marks["transfers"].drop()
         self.app.main(TransfersPane, "#transfers").tab = tab
         self.app.draw()
 
 
 def folder_of(path: str, base: str) -> str:
-    """The folder to propose after a file was written to `path`, below `base` if there were several."""
-    folder = Path(expand(base)).absolute() if base else Path(path).parent
-    return f"{fmt.tilde(str(folder)).rstrip('/')}/"
+    """Return the directory to propose for the next download, after a file was written to `path`.
+
+    `base` is the directory that the user chose for a download of several files, or "" for a single file.
+    """
+    directory = Path(expand(base)).absolute() if base else Path(path).parent
+    return f"{fmt.tilde(str(directory)).rstrip('/')}/"
 
 
 def downloads() -> str:
-    """The default folder for retrieved files. Without a home folder, the current one."""
+    """Return the default download directory: ~/Downloads/ or else ~/, or the working directory if there is no home."""
     home = user_home()
     if home == "~":
         return f"{Path.cwd()}/"

@@ -1,9 +1,12 @@
-"""Files dropped on the window. The terminal sends their names as one paste, as several, or as typed letters.
+"""Handle files that are dropped on the terminal window.
 
-Typed letters pass a guard first, so that a dropped path never runs key bindings. A text counts as a drop if the files
-exist. A filter that is typed over a slow connection may look like a path; if no such file exists, the filter opens with
-it. The store dialog shows files before anything is read; with `:drop instant`, a small file is stored at once, and `z`
-undoes that.
+Depending on the terminal, the paths arrive as one paste, as several pastes, or as key presses. Key presses first pass
+through a `BurstGuard`, so that a dropped path never triggers key bindings. A text counts as a drop only if the files
+exist. A filter typed over a slow connection can look like a path; if no such file exists, the filter opens with that
+text.
+
+The upload dialog shows the files before any is read. With `:drop instant`, a small file is uploaded immediately
+instead, and `z` undoes the upload.
 """
 
 from __future__ import annotations
@@ -27,50 +30,56 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.dialog import Dialog
 from dfs_tui.widgets.fields import DropInput
 
-INSTANT = frozenset("jk:@1234567tbw")  # the usual keys of the cursor, the command line and the views
-FIELD_KEYS = ("colon", "slash")  # these open a text field, and the letters after them belong to it
+INSTANT = frozenset("jk:@1234567tbw")  # the default keys for the cursor, the command line and the views
+FIELD_KEYS = ("colon", "slash")  # these keys open a text field, which must receive the characters after them
 PASTE_S = 0.08  # several dropped files may arrive as several pastes within this time
 
 
 class Drops(Controller):
-    """Recognises dropped files and stores them."""
+    """The controller that recognises files dropped on the window and uploads them."""
 
     def prepare(self) -> None:
         self._guard: BurstGuard[events.Key] = BurstGuard(instant=INSTANT)
         self._pasted: list[str] = []
-        self._at_once: Worker[None] | None = None  # the last store, which may have ended
-        self._at_once_keys: frozenset[str] = frozenset()
-        self._taken_back: set[str] = set()  # keys to remove as soon as they are stored
-        self._arrived: set[str] = set()  # keys that are stored and cannot be undone yet
+        self._instant_upload: Worker[None] | None = None  # the most recent instant upload, which may have finished
+        self._instant_keys: frozenset[str] = frozenset()
+        self._pending_undo: set[str] = set()  # keys to remove as soon as their upload completes
+        self._just_stored: set[str] = set()  # keys that are stored but not yet on the undo stack
 
     async def take_key(self, event: events.Key) -> bool:
-        """Let the guard decide about a key. False: handle it as usual."""
+        """Pass a key press through the guard that detects dropped paths.
+
+        Returns False if a text field is taking input, in which case the caller must handle the key as usual.
+        """
         if self._takes_text():
-            await self._carry_out(self._guard.settle())
+            await self._apply_decision(self._guard.settle())
             return False
         self._guard.instant = INSTANT if self._is_harmless(event.key) else frozenset()
-        # Use the time when the key arrived, not when it is handled: a busy program must not split a burst.
+        # Use the key's arrival time, not the current time, so that a busy event loop does not split a burst.
         for decision in self._guard.key(event, event.character, event.time):
-            await self._carry_out(decision)
+            await self._apply_decision(decision)
         if self._guard.holding:
-            self._look_when_due()
+            self._schedule_flush()
         return True
 
     def _is_harmless(self, key: str) -> bool:
-        """Does this key at most open a view or the command line? In a dialog, it could be the answer."""
+        """Return whether `key` can skip the guard: it does nothing, or only opens a view or the command line.
+
+        No key is harmless while a dialog is open, because it could answer the dialog.
+        """
         if len(self.app.screen_stack) > 1 or not self.app.is_drawn:
             return False
         action = self.app.settings.table.action_for(key, self.app.keys_view)
         return action is None or action.id == "command" or action.id.startswith("view_")
 
     def _takes_text(self) -> bool:
-        """Does a text field have the focus?"""
+        """Return whether a text field has the focus, or the open dialog accepts typed text."""
         return isinstance(self.app.focused, Input) or (
             isinstance(self.app.screen, Dialog) and self.app.screen.takes_text
         )
 
     def _opens_field(self, key: str) -> bool:
-        """If this key opens a text field, open it now, because the next letters belong to it."""
+        """If `key` opens a text field, open the field now so that it receives the next keys. Return whether it did."""
         if key not in FIELD_KEYS or self._takes_text():
             return False
         if isinstance(self.app.screen, Dialog):
@@ -78,39 +87,41 @@ class Drops(Controller):
         self.app.action_press(key)
         return True
 
-    def _look_when_due(self) -> None:
-        self.app.set_timer(max(self._guard.due - time.monotonic(), 0.0) + 0.001, self._settle_when_due)
+    def _schedule_flush(self) -> None:
+        self.app.set_timer(max(self._guard.due - time.monotonic(), 0.0) + 0.001, self._flush_when_due)
 
-    async def _settle_when_due(self) -> None:
+    async def _flush_when_due(self) -> None:
         if self.app.message_queue_size:  # more of the burst may be waiting
-            self._look_when_due()
+            self._schedule_flush()
         elif time.monotonic() >= self._guard.due:
             await self.settle_keys()
 
     async def settle_keys(self) -> None:
-        """Decide now about the keys that the guard holds back."""
-        await self._carry_out(self._guard.settle())
+        """Release the keys that the guard is holding, as key presses or as a dropped path, without waiting longer."""
+        await self._apply_decision(self._guard.settle())
 
-    async def _carry_out(self, decision: KeyDecision[events.Key]) -> None:
+    async def _apply_decision(self, decision: KeyDecision[events.Key]) -> None:
         for key in decision.keys:
             if not self._opens_field(key.key):
                 await self.app.handle_key(key)
-        if decision.pasted:  # at once: the next key may belong to the filter that this opens
+        if decision.pasted:  # no delay as for real pastes: the next key may belong to a filter that this opens
             self.run(self._offer(decision.pasted, None, decision.typed), "drop", "drop")
 
     def take_paste(self, text: str) -> None:
-        """Take a paste that no field wanted."""
+        """Handle pasted text that no text field has consumed. It may be the paths of dropped files."""
         self._pasted.append(text)
         self.app.set_timer(PASTE_S, self._take_pasted)
 
     def _take_pasted(self) -> None:
-        """Treat all pastes within a moment as one drop."""
+        """Handle all pastes that arrived within PASTE_S as one drop."""
         text, self._pasted = "\n".join(self._pasted), []
         if text:
             self.take_text(text, None)
 
     def take_text(self, text: str, field: DropInput | None) -> None:
-        """Store the files that a text names. If it names none, insert it into the field it was pasted into."""
+        """Offer to upload the files that `text` names. If it names none, insert it into `field`, where it was
+        pasted.
+        """
         self.run(self._offer(text, field), "drop", "drop")
 
     async def _offer(self, text: str, field: DropInput | None, typed: Sequence[events.Key] = ()) -> None:
@@ -130,35 +141,41 @@ class Drops(Controller):
             await self.take_dropped(paths)
 
     async def _filter_by(self, text: str, typed: Sequence[events.Key]) -> bool:
-        """Open the filter with `/` and what was typed after it. False: it is no filter, and no key was handled."""
+        """Treat a burst of keys that starts with `/` as a filter: open the filter field and replay the other keys.
+
+        Returns False, without handling any key, if the text cannot be a filter.
+        """
         one_line = len(text.rstrip("\r\n").splitlines()) == 1
         if not typed or text[0] != "/" or not one_line or not self._opens_field("slash"):
             return False
-        if self._takes_text():  # else the letters would be commands
+        if self._takes_text():  # without a text field, the keys would trigger key bindings
             for key in typed[1:]:
                 await self.app.handle_key(key)
         return True
 
-    # -- storing a small file at once
+    # -- instant uploads of small files
 
     async def take_dropped(self, paths: Sequence[str]) -> None:
-        """Open the store dialog with these files, or store a small one at once."""
-        request = await self._without_asking(paths)
+        """Open the upload dialog for the dropped `paths`, or upload a single small file immediately if enabled."""
+        request = await self._instant_request(paths)
         if request is None:
             self.app.transfers.open_store(paths)
             return
-        self._at_once_keys = frozenset(file.key for file in request.plan.files)
-        self._at_once = self.run(self._store(request), "store", "transfers")
+        self._instant_keys = frozenset(file.key for file in request.plan.files)
+        self._instant_upload = self.run(self._store(request), "store", "transfers")
         key = fmt.clip_middle(fmt.printable(request.plan.name), 40, self.glyphs.ellipsis)
-        self.say(f"Storing {key} at once; z undoes it (:drop ask asks first)")
+        self.say(f"Storing {key} now; z undoes it (:drop ask confirms first)")
 
-    async def _without_asking(self, paths: Sequence[str]) -> StoreRequested | None:
-        """What to store at once. None if the user must decide: several files, a large one, or an existing key."""
+    async def _instant_request(self, paths: Sequence[str]) -> StoreRequested | None:
+        """Return the request for an instant upload of `paths`, or None if the upload dialog is needed.
+
+        The dialog is needed if instant uploads are off, and for several files, a large file or an existing key.
+        """
         live = self.bridge.picture(self.glyphs).view.connection is Connection.LIVE
         instant = self.app.preferences.remembered.drop == "instant"
         if not instant or len(paths) != 1 or not live or not self.app.offers("store"):
             return None
-        if await local_fs.is_folder(paths[0]):  # the dialog shows the progress of reading a folder
+        if await local_fs.is_folder(paths[0]):  # scanning a directory takes time, and the dialog shows that
             return None
         scan = await self.bridge.answer(scanning.scan(paths))
         if not isinstance(scan, Scan) or self.bridge.keys.loading:
@@ -168,51 +185,56 @@ class Drops(Controller):
         return StoreRequested(made, paths[0], folder) if made is not None else None
 
     async def _store(self, request: StoreRequested) -> None:
-        key, bridge = request.plan.name, self.bridge  # another cluster may be on screen when it is stored
+        key, bridge = request.plan.name, self.bridge  # the user may switch clusters during the upload
         try:
             made: dict[str, int] = {}
-            if not await bridge.own.store(request, made) or key not in made:  # somebody has stored the same meanwhile
+            # The key is missing from `made` if another client has stored the same content in the meantime.
+            if not await bridge.own.store(request, made) or key not in made:
                 return
-            self._arrived.add(key)
+            self._just_stored.add(key)
             bridge.steps.stored(key, made)
-            if key in self._taken_back and bridge.steps.next_undo() == (key,):
+            if key in self._pending_undo and bridge.steps.next_undo() == (key,):
                 await bridge.steps.undo()
         finally:
-            self._arrived.discard(key)
-            self._taken_back.discard(key)
+            self._just_stored.discard(key)
+            self._pending_undo.discard(key)
 
     def take_back(self) -> bool:
-        """Undo a running store at once. False: there is none."""
-        if self._at_once is None or not self._at_once.is_running:
+        """Undo the instant upload that is in progress. Returns False if there is none."""
+        if self._instant_upload is None or not self._instant_upload.is_running:
             return False
         self.app.pump()
-        if self._is_confirming():  # cancelling now could come too late
-            self._taken_back |= self._at_once_keys
-            self.say("All bytes are sent; the file is removed as soon as it is stored.")
+        if self._is_confirming():  # it may be too late to cancel, so undo the upload when it completes
+            self._pending_undo |= self._instant_keys
+            self.say("Too late to cancel: the file will be removed as soon as it is stored.")
         else:
-            self._at_once.cancel()
+            self._instant_upload.cancel()
             self.say("Cancelled before it was stored.")
         return True
 
     def _is_confirming(self) -> bool:
-        """Are all bytes sent? Assume so while the picture is frozen."""
-        if self.bridge.frozen or self._at_once_keys & self._arrived:
+        """Return whether the instant upload has sent all its bytes. Assume that it has while the display is frozen."""
+        if self.bridge.frozen or self._instant_keys & self._just_stored:
             return True
-        begun = [transfer for transfer in self.bridge.transfers.values() if transfer.own and not transfer.ended]
+        running = [transfer for transfer in self.bridge.transfers.values() if transfer.own and not transfer.ended]
         return any(
-            transfer.keys == self._at_once_keys and transfer.done_bytes >= transfer.size_bytes for transfer in begun
+            transfer.keys == self._instant_keys and transfer.done_bytes >= transfer.size_bytes for transfer in running
         )
 
     def set_mode(self, wanted: str) -> None:
-        """Choose what happens to small dropped files, or show the current choice."""
+        """Set how small dropped files are handled ("ask" or "instant"), and show the mode. "" only shows it."""
         if wanted and wanted not in DROPS:
-            self.say(f"A dropped file is stored with drop {' or drop '.join(DROPS)}; not '{wanted}'.", Level.WARNING)
+            self.say(f"Unknown mode '{wanted}': use drop {' or drop '.join(DROPS)}.", Level.WARNING)
             return
         if wanted:
             self.app.preferences.change(drop=wanted)
         instant = self.app.preferences.remembered.drop == "instant"
         small = f"A file of less than {fmt.size(AT_ONCE_BYTES)} with a new key"
-        self.say(f"{small} is stored at once when dropped; z undoes it." if instant else "Every drop asks first.")
+        self.say(
+            f"{small} is stored as soon as it is dropped; z undoes it."
+            if instant
+            else "Every dropped file needs confirmation."
+        )
 
 
 DROPS = ("ask", "instant")

@@ -1,4 +1,4 @@
-"""Dropped files: the paths in a pasted text, and telling typed file names from key presses."""
+"""Recognise dropped files: parse the paths in pasted text, and tell a path typed by the terminal from key presses."""
 
 from __future__ import annotations
 
@@ -13,36 +13,36 @@ import msgspec
 
 TEXT_MAX = 256 * 1024  # a longer paste is not a drop
 PATHS_MAX = 4096
-WORDS_MAX = 512  # of an unquoted line: the search below takes quadratic time
+WORDS_MAX = 512  # words per unquoted line; `_greedy` takes quadratic time
 Exists = Callable[[str], bool]
 
 
 def paths_in(text: str, exists: Exists, *, home: str = "") -> tuple[str, ...]:
-    """The existing paths that `text` names, in order and without duplicates; empty if it is not a drop.
+    """Return the existing paths that `text` names, in order and without duplicates, or () if it is not a drop.
 
-    `home` replaces a leading `~`. `exists` may be called several times with the same path, and with any text.
+    `home` replaces a leading `~`. `exists` may be called several times with the same path, and with arbitrary text.
     """
     if not text.strip() or len(text) > TEXT_MAX or "\0" in text:
         return ()
     for typed in (
         text,
         text.removeprefix("cd "),
-    ):  # iTerm2 types a whole command when a folder is dropped with a modifier key
-        for reading in _readings(typed, exists, home):
-            if reading:
-                return tuple(dict.fromkeys(reading))[:PATHS_MAX]
+    ):  # iTerm2 types a whole `cd` command when a directory is dropped with a modifier key
+        for paths in _interpretations(typed, exists, home):
+            if paths:
+                return tuple(dict.fromkeys(paths))[:PATHS_MAX]
     return ()
 
 
-def _readings(text: str, exists: Exists, home: str) -> Iterator[list[str] | None]:
+def _interpretations(text: str, exists: Exists, home: str) -> Iterator[list[str] | None]:
     whole = text.strip("\r\n")
     for candidate in (whole, whole.strip()):
-        yield _all_exist([_local(candidate, home)], exists)
+        yield _all_exist([_to_path(candidate, home)], exists)
     lines = [line for line in re.split(r"[\r\n]+", text) if line.strip()]
-    yield _all_exist([_local(line, home) for line in lines], exists)
-    yield _all_exist([_local(line.strip(), home) for line in lines], exists)
+    yield _all_exist([_to_path(line, home) for line in lines], exists)
+    yield _all_exist([_to_path(line.strip(), home) for line in lines], exists)
     yield _shell_words(lines, exists, home)
-    yield _all_exist([_local(_unescape(line.strip(), " "), home) for line in lines], exists)
+    yield _all_exist([_to_path(_unescape(line.strip(), " "), home) for line in lines], exists)
     yield _greedy(lines, exists, home)
 
 
@@ -50,14 +50,17 @@ def _all_exist(paths: list[str], exists: Exists) -> list[str] | None:
     return paths if paths and all(path and exists(path) for path in paths) else None
 
 
-def _local(word: str, home: str) -> str:
-    """A word as a path: decodes file URLs, replaces a leading tilde, removes one pair of quotes around it."""
+def _to_path(word: str, home: str) -> str:
+    """Convert a word to a local path: strip one pair of quotes, decode a file URL, and expand a leading tilde.
+
+    Returns "" for a file URL of another host.
+    """
     if len(word) >= 2 and word[0] == word[-1] and word[0] in "'\"":
         word = word[1:-1]
     if word.startswith("file:"):
         parts = urlsplit(word)
         if parts.netloc in ("", "localhost"):
-            # A dropped URL is escaped completely, so "?" and "#" belong to the name.
+            # A dropped URL is fully escaped, so any "?" or "#" is part of the file name.
             rest = word[len("file:") :].removeprefix("//").removeprefix("localhost")
             return unquote(rest)
         return ""
@@ -71,22 +74,28 @@ def _unescape(text: str, chars: str = "") -> str:
 
 
 def _shell_words(lines: list[str], exists: Exists, home: str) -> list[str] | None:
-    """The words as a shell would read them, including `$'…'`, for both meanings of a backslash."""
+    """Split `lines` into words as a shell would, first with backslashes as escapes and then as literal characters.
+
+    Returns the words as paths, or None unless all of them exist.
+    """
     for posix in (True, False):
         words: list[str] = []
         try:
             for line in lines:
                 words += shlex.split(line, comments=False, posix=posix)
-        except ValueError:  # an unclosed quote: the text has another form
+        except ValueError:  # an unclosed quote: the text is not shell-quoted
             continue
-        found = _all_exist([_local(word, home) for word in words], exists)
+        found = _all_exist([_to_path(word, home) for word in words], exists)
         if found:
             return found
     return None
 
 
 def _greedy(lines: list[str], exists: Exists, home: str) -> list[str] | None:
-    """Unquoted paths that contain spaces: take the longest run of words that exists, then continue after it."""
+    """Parse unquoted paths that may contain spaces, by repeatedly taking the longest run of words that exists.
+
+    Returns None if any word is not part of an existing path.
+    """
     found: list[str] = []
     for line in lines:
         words = line.strip().split(" ")
@@ -111,23 +120,27 @@ def _greedy(lines: list[str], exists: Exists, home: str) -> list[str] | None:
 
 def _spellings(text: str, home: str) -> Iterator[str]:
     stripped = text.strip()
-    yield _local(stripped, home)
-    yield _local(_unescape(stripped, " '"), home)
-    yield _local(_unescape(stripped), home)
+    yield _to_path(stripped, home)
+    yield _to_path(_unescape(stripped, " '"), home)
+    yield _to_path(_unescape(stripped), home)
 
 
 HOLD_S = 0.015
 FAST_S = 0.010
-TAIL_S = 0.200  # nobody waits for it: a drop opens a dialog
+TAIL_S = 0.200  # this delay goes unnoticed, because a drop opens a dialog anyway
 BURST_KEYS = 8
 BURST_KINDS = 4
-OPENED_KEYS = 4  # keys after a quote, slash, tilde or backslash that make it a path
+OPENED_KEYS = 4  # a burst of this many keys after a quote, slash, tilde or backslash counts as a path
 OPENERS = frozenset("/'\"~\\")
 K = TypeVar("K")
 
 
 class KeyDecision(msgspec.Struct, Generic[K], frozen=True):
-    """Keys to handle now, in order, and text to treat as pasted, with the keys that typed it."""
+    """The result of `BurstGuard`: key presses to handle, or text to treat as a paste.
+
+    `keys` are to be handled now, in order. `pasted` is the text, and `typed` holds the key presses that it was made
+    from.
+    """
 
     keys: tuple[K, ...] = ()
     pasted: str = ""
@@ -136,19 +149,20 @@ class KeyDecision(msgspec.Struct, Generic[K], frozen=True):
 
 @dataclass(slots=True)
 class BurstGuard(Generic[K]):
-    """Tells key presses from a path that the terminal types. `K` is whatever the caller needs to handle a key later.
+    """Distinguishes real key presses from a dropped path that the terminal types.
 
-    Some terminals deliver a drop as key presses without marking it as a paste. Each letter would run its key binding,
-    and some of those delete or kill. A person cannot type eight letters ten milliseconds apart. So the guard holds keys
-    until it is sure; it is used only while no text field has the focus:
+    Some terminals deliver a drop as key presses without marking it as a paste. Each letter would trigger its key
+    binding, and some bindings delete files or kill nodes. A person cannot type eight letters ten milliseconds apart, so
+    the guard holds keys back until their timing shows what they are. It is used only while no text field has the focus.
+    `K` is whatever the caller needs to handle a key later.
 
-    - A key that may begin a path (OPENERS) is held for HOLD_S. If a burst follows, all of it becomes one paste.
-    - Other printable keys are held for FAST_S, and as long as more keys follow within that time. BURST_KEYS of them
-      with at least BURST_KINDS different ones are a paste. A slow connection may deliver a few real key presses at once
-      (`jjjj`); these are fewer or all the same, and stay key presses.
-    - Once the held keys are a paste, all that follow within TAIL_S belong to it: a connection or a busy machine may
-      deliver a path in pieces.
-    - Keys in `instant` do no harm and begin no path. They pass at once while nothing is held.
+    - A key that may begin a path (OPENERS) is held for HOLD_S. If a burst follows, the whole burst becomes one paste.
+    - Other printable keys are held for FAST_S, and for as long as more keys follow within that time. BURST_KEYS of
+      them, including at least BURST_KINDS different ones, are a paste. A slow connection may deliver a few real key
+      presses together (`jjjj`); these are fewer or all the same, so they remain key presses.
+    - Once the held keys count as a paste, every key that follows within TAIL_S joins it, because a slow connection or a
+      busy machine may deliver a path in pieces.
+    - Keys in `instant` are harmless and cannot begin a path. They pass immediately if no keys are held.
     """
 
     instant: frozenset[str] = frozenset()
@@ -157,12 +171,12 @@ class BurstGuard(Generic[K]):
 
     @property
     def holding(self) -> bool:
-        """Are keys held back? Then call `settle` at `due`."""
+        """Whether any keys are being held back. If so, the caller must call `flush` at the time `due`."""
         return bool(self._held)
 
     @property
     def due(self) -> float:
-        """When to decide about the held keys if no other key arrives, in the caller's seconds."""
+        """The time, on the caller's clock, at which to call `flush` unless another key arrives first."""
         text = self._text
         return self._last + (TAIL_S if self._is_burst(text) else HOLD_S if text[:1] in OPENERS else FAST_S)
 
@@ -171,7 +185,11 @@ class BurstGuard(Generic[K]):
         return "".join(character for _, character in self._held)
 
     def key(self, key: K, character: str | None, now: float) -> list[KeyDecision[K]]:
-        """Handle a key. `character` is what it prints; None for keys such as arrows, which are never part of a path."""
+        """Process a key press that arrived at the time `now`, and return the decisions that it makes possible.
+
+        `character` is the character that the key types, or None for keys such as arrows, which are never part of a
+        path.
+        """
         types = character is not None and len(character) == 1 and (character.isprintable() or character in "\r\n")
         decided = [self.settle()] if self._held and (now > self.due or not types) else []
         if character is None or not types or (character in self.instant and not self._held):
@@ -181,7 +199,7 @@ class BurstGuard(Generic[K]):
         return decided
 
     def settle(self) -> KeyDecision[K]:
-        """No other key arrived in time: decide about the held ones."""
+        """Release the held keys: as a paste if they form a burst, otherwise as ordinary key presses."""
         text, keys, self._held = self._text, tuple(key for key, _ in self._held), []
         return KeyDecision(pasted=text, typed=keys) if self._is_burst(text) else KeyDecision(keys)
 

@@ -1,4 +1,4 @@
-"""Opening files with the program that this system has for them."""
+"""Open local files in their default application, using `xdg-open` or the `open` command of macOS."""
 
 from __future__ import annotations
 
@@ -16,24 +16,24 @@ from typing import IO
 from dfs_tui.cluster.local_fs import DISK_TIMEOUT_S, with_deadline
 from dfs_tui.cluster.source import SourceError
 
-WAIT_S = 2.0  # an opener that failed has ended by then; one that is the program itself continues
+WAIT_S = 2.0  # an opener that fails has exited by then; one that still runs is probably the application itself
 TEXT_BYTES_MAX = 4096
 PROGRAMS = frozenset(
     (".appimage", ".app", ".bat", ".cmd", ".command", ".desktop", ".exe", ".jar", ".js", ".pkg", ".ps1", ".py", ".scpt",
      ".sh", ".terminal", ".tool", ".url", ".vbs", ".webloc", ".workflow")
 )  # fmt: skip
-_XDG = {1: "the opener was called wrongly", 2: "there is no such file", 3: "no program opens files of this kind"}
+_XDG_EXIT_CODES = {1: "invalid command line", 2: "there is no such file", 3: "no program opens files of this kind"}
 
 
 def program() -> str:
-    """The command that opens files on this system."""
+    """Return the name of this system's command for opening a file in its default application."""
     return "open" if sys.platform == "darwin" else "xdg-open"
 
 
 async def may_run(path: str) -> bool:
-    """Might opening this file execute it? Decided by its extension and permissions, not its content.
+    """Return whether opening this file might execute it, judging by its extension and permissions, not its content.
 
-    True if the disk does not answer.
+    Returns True if the disk does not respond in time.
     """
     with contextlib.suppress(SourceError):
         return await with_deadline(DISK_TIMEOUT_S, lambda: _may_run(Path(path)))
@@ -41,10 +41,12 @@ async def may_run(path: str) -> bool:
 
 
 async def open_file(path: str) -> None:
-    """Open a file with the system's program. SourceError: there is no file, no desktop or no opener, or it failed.
+    """Open a file in its default application.
 
-    The opener runs without a shell, in its own session and without the terminal. So it can neither draw over the
-    dashboard nor end with it.
+    The opener runs without a shell, in its own session and detached from the terminal, so it neither draws over the
+    dashboard nor exits with it.
+
+    Raises SourceError if the file, a desktop or the opener is missing, or if the opener fails.
     """
     found = await with_deadline(DISK_TIMEOUT_S, why_not)
     if found:
@@ -53,7 +55,7 @@ async def open_file(path: str) -> None:
 
 
 def why_not() -> str:
-    """Why this machine cannot open files now; empty if it can."""
+    """Return why this machine cannot open files in desktop applications, or "" if it can."""
     if shutil.which(program()) is None:
         return f"there is no {program()} on this machine"
     if sys.platform != "darwin" and not (os.environ.get("DISPLAY") or os.environ.get("WAYLAND_DISPLAY")):
@@ -62,9 +64,11 @@ def why_not() -> str:
 
 
 def terminal_program() -> list[str]:
-    """The user's own program for texts in a terminal, as words; empty: none is known."""
+    """Return the command line of the user's terminal editor or pager (VISUAL, EDITOR, PAGER), or [] if there is
+    none.
+    """
     for name in ("VISUAL", "EDITOR", "PAGER"):
-        with contextlib.suppress(ValueError):  # an open quote
+        with contextlib.suppress(ValueError):  # an unclosed quote
             words = shlex.split(os.environ.get(name, ""))
             if words and shutil.which(words[0]):
                 return words
@@ -77,19 +81,19 @@ def _may_run(path: Path) -> bool:
     try:
         return bool(path.stat().st_mode & 0o111)
     except OSError:
-        return False  # there is nothing to open; opening reports that
+        return False  # the file is missing; `_open` reports that
 
 
 def _open(path: str) -> None:
     if not Path(path).is_file():
-        raise SourceError("it no longer exists")
-    with tempfile.TemporaryFile() as said:  # not a pipe: the opener would be killed when nobody reads it any more
+        raise SourceError("the file no longer exists")
+    with tempfile.TemporaryFile() as stderr_file:  # not a pipe: SIGPIPE would kill the opener once we stop reading
         try:
             opener = subprocess.Popen(
                 [program(), path],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
-                stderr=said,
+                stderr=stderr_file,
                 start_new_session=True,
                 close_fds=True,
             )
@@ -101,15 +105,15 @@ def _open(path: str) -> None:
             threading.Thread(target=opener.wait, name="opener", daemon=True).start()  # avoids a zombie process
             return
         if code:
-            raise SourceError(_why(code, said))
+            raise SourceError(_error_message(code, stderr_file))
 
 
-def _why(code: int, said: IO[bytes]) -> str:
-    """One line: the opener's last output, else the meaning of its exit code."""
+def _error_message(code: int, stderr_file: IO[bytes]) -> str:
+    """Return a one-line error for a failed opener: its last line of stderr, or else the meaning of its exit code."""
     text = b""
     with contextlib.suppress(OSError):
-        said.seek(0)
-        text = said.read(TEXT_BYTES_MAX)
+        stderr_file.seek(0)
+        text = stderr_file.read(TEXT_BYTES_MAX)
     lines = text.decode(errors="replace").strip().splitlines()
-    action_for = _XDG.get(code, f"exit code {code}") if program() == "xdg-open" else f"exit code {code}"
-    return f"{program()}: {lines[-1].strip() if lines else action_for}"
+    meaning = _XDG_EXIT_CODES.get(code, f"exit code {code}") if program() == "xdg-open" else f"exit code {code}"
+    return f"{program()}: {lines[-1].strip() if lines else meaning}"

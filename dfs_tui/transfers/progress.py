@@ -1,4 +1,4 @@
-"""What one store or retrieve has done so far. The client reports to them."""
+"""Track the progress of one upload or folder download from the client's callbacks, and add advice to its errors."""
 
 from __future__ import annotations
 
@@ -29,86 +29,96 @@ if TYPE_CHECKING:
     from dfs_tui.transfers.state import RetrieveRequested
     from dfs_tui.transfers.upload_plan import ToStore
 
-Tell = Callable[[int, int, int], None]  # bytes moved, files stored, and the bytes of those files
+Tell = Callable[[int, int, int], None]  # called with: bytes transferred, files completed, bytes of the stored files
 Advice = Sequence[tuple[type[DfsError] | tuple[type[DfsError], ...], str]]
-_REST = "R sends only what is missing"
+_RETRY_HINT = "R sends only what is missing"
 STORE: Advice = (
     (FileUnusable, "It was not stored; fix the cause, then press R"),
-    (NotEnoughCopies, f"What arrived is kept; free space there or start those nodes (S), then {_REST}"),
-    ((NoMajority, StoreFull, PeerError), _REST),
-    (OutcomeUnknown, "Look for it in Keys (4) before you press R"),
+    (NotEnoughCopies, f"Uploaded data is kept; free up space on those nodes or start them (S), then {_RETRY_HINT}"),
+    ((NoMajority, StoreFull, PeerError), _RETRY_HINT),
+    (OutcomeUnknown, "Check in Keys (4) whether it was stored before you press R"),
 )
 RETRIEVE: Advice = (
-    (KeyNotFound, "It was removed meanwhile. Nothing was written"),
+    (KeyNotFound, "The key has been removed. Nothing was written"),
     (VersionNotFound, "Nothing was written; h shows the existing versions"),
     ((ChunkCorrupt, ChunkNotFound), "Nothing was written; start the missing nodes, then press R; h has older versions"),
     (IntegrityError, "Nothing was kept; R retrieves it again"),
-    (FileUnusable, "Nothing was written; fix the cause, then press R, or r for another place"),
-    ((PeerError, NoMajority), "What arrived is kept; start the missing nodes, then R continues"),
+    (FileUnusable, "Nothing was written; fix the cause, then press R, or r for another destination"),
+    ((PeerError, NoMajority), "Downloaded data is kept; start the missing nodes, then R resumes"),
 )
 
 
 def advised(error: object, text: str, advice: Advice) -> str:
-    """The text of an error, and what to do about it."""
-    now = next((text for kinds, text in advice if isinstance(error, kinds)), "")
-    return f"{text.rstrip('.')}. {now}" if now else text.rstrip(".")
+    """Return the error message `text`, followed by the first entry of `advice` that matches the type of `error`."""
+    hint = next((text for kinds, text in advice if isinstance(error, kinds)), "")
+    return f"{text.rstrip('.')}. {hint}" if hint else text.rstrip(".")
 
 
 class StoreTally:
-    """One store through all its pauses and lost links. `folders`: entries of folders, which are not counted."""
+    """Runs one upload of a set of files and tracks its progress across pauses and reconnects.
+
+    `folders` are the entries for empty directories and directory permissions. They are uploaded too, but not counted.
+    """
 
     def __init__(
         self,
         files: Sequence[ToStore],
         folders: Sequence[ToStore],
-        tell: Tell,
+        report: Tell,
         turn: Turn,
         names: Mapping[str, str],
         *,
         compare: bool = True,
     ) -> None:
-        """`names`: of nodes, by their ids. `compare`: files whose key has their content are not stored again."""
+        """Prepare the upload of `files`.
+
+        `names` maps node ids to names, for error messages. If `compare` is set, a file is skipped if its key already
+        has the same content.
+        """
         self.turn, self.compare, self._names = turn, compare, names
         self.files = {file.key: file for file in files}
-        self.failures: dict[str, str] = {}  # by key
-        self.same: set[str] = set()  # keys that had their content already
-        self.made: dict[str, int] = {}  # the versions that this store has made, by key
+        self.failures: dict[str, str] = {}  # error messages by key
+        self.same: set[str] = set()  # keys that were skipped because they already had the same content
+        self.made: dict[str, int] = {}  # the versions that this upload has created, by key
         self._folders = folders
-        self._tell = tell
+        self._report = report
         self._stored: set[str] = set()
         self._stored_bytes = 0
-        self._moved = self._shown = 0  # what a pause interrupted counts again, but progress never goes back
+        self._moved = self._shown = 0  # bytes resent after a pause are counted again, but `_shown` never decreases
 
     @property
     def files_done(self) -> int:
         return len(self._stored)
 
     def left(self) -> list[ToStore]:
-        """The files that are not stored."""
+        """Return the files that have not been stored yet."""
         return [file for key, file in self.files.items() if key not in self._stored]
 
     def begin(self) -> list[tuple[str, str]]:
-        """Begin, or begin again. Returns the paths and keys to store."""
+        """Reset the counters for a new attempt, and return the (path, key) pairs that remain to be uploaded."""
         self.failures.clear()
         self._moved = self._stored_bytes
         return [(file.path, file.key) for file in (*self.left(), *self._folders)]
 
     async def carry(self, client: Client) -> None:
-        """Store what is left. What counts as stored is durable on enough nodes; if this is cancelled, all other keys
-        stay as they are. Raises what concerns all files that are left.
+        """Upload the remaining files.
+
+        A file counts as stored once it is durable on enough nodes. If the task is cancelled, the other keys are left
+        unchanged. An error that affects one file is recorded in `failures`; one that affects all remaining files is
+        raised.
         """
-        from dfs_core.client.folders.store_list import store_named  # imported here: the first picture does not need it
+        from dfs_core.client.folders.store_list import store_named  # imported here for a faster start
 
         await store_named(client, self.begin(), self, compare=self.compare, turn=self.turn)
 
     def moved(self, count: int) -> None:
-        """`count` more bytes were sent, or did not have to be."""
+        """Record that `count` more bytes were sent or did not need to be sent, and report the progress."""
         self._moved += count
         self._shown = max(self._shown, self._moved)
-        self._tell(self._shown, self.files_done, self._stored_bytes)
+        self._report(self._shown, self.files_done, self._stored_bytes)
 
     def stored(self, found: Found, outcome: FileStored) -> None:
-        """The file is a new version of its key."""
+        """Record that a file was stored as a new version of its key."""
         self.made[found.key] = outcome.version
         self._count(found)
 
@@ -118,56 +128,57 @@ class StoreTally:
         self.moved(0)
 
     def unchanged(self, found: Found, _: KeyEntry) -> None:
-        """The key had this content already."""
+        """Count a file as done because its key already had the same content."""
         self.same.add(found.key)
         self._count(found)
 
     def failed(self, problem: Problem) -> None:
-        """The file cannot be stored; the others continue."""
+        """Record the error of a file that could not be stored. The upload of the other files continues."""
         self.failures[problem.key] = advised(problem.error, with_names(str(problem.error), self._names), STORE)
 
     def end(self) -> None:
-        """Count only whole files: what was moved of a failed one is not stored."""
+        """Report the final progress, counting only the bytes of files that were stored completely."""
         self._moved = self._shown = self._stored_bytes
         self.moved(0)
 
 
 class FolderTally:
-    """One folder that is retrieved."""
+    """Runs the download of one folder and tracks its progress."""
 
-    def __init__(self, request: RetrieveRequested, path: str, tell: Tell, names: Mapping[str, str]) -> None:
+    def __init__(self, request: RetrieveRequested, path: str, report: Tell, names: Mapping[str, str]) -> None:
         self.request, self.path = request, path
         self.files = 0
-        self.failures: list[tuple[str, str]] = []  # keys and reasons
-        self._tell, self._names = tell, names
+        self.failures: list[tuple[str, str]] = []  # pairs of key and error message
+        self._report, self._names = report, names
         self._bytes = 0
 
     async def carry(self, client: Client) -> None:
-        """Write everything below the folder, with permissions and empty folders. Existing files with another content
-        are replaced, unless the user wants to skip them.
+        """Download everything below the folder, including permissions and empty directories.
+
+        Existing files with different content are replaced, unless the user chose to skip them.
         """
         from dfs_core.client import retrieve_folder
 
-        wanted = self.request
+        request = self.request
         self.files = self._bytes = 0
         self.failures.clear()
-        if_exists = IfExists.SKIP if wanted.if_exists is IfExists.SKIP else IfExists.REPLACE
-        at = datetime.fromtimestamp(wanted.at_s, UTC) if wanted.at_s else None
+        if_exists = IfExists.SKIP if request.if_exists is IfExists.SKIP else IfExists.REPLACE
+        at = datetime.fromtimestamp(request.at_s, UTC) if request.at_s else None
         await retrieve_folder(
-            client, wanted.key.rstrip("/"), self.path, self, if_exists=if_exists, keep_same=True, at=at
+            client, request.key.rstrip("/"), self.path, self, if_exists=if_exists, keep_same=True, at=at
         )
 
     def retrieved(self, outcome: Retrieved) -> None:
-        """A file is complete, or existed already."""
+        """Count a file that has been downloaded, or skipped because it already exists."""
         self.files += 1
         self.moved(outcome.entry.size if outcome.skipped else 0)
 
     def failed(self, problem: Problem) -> None:
-        """A file was not retrieved."""
+        """Record the error of a file that could not be downloaded."""
         why = advised(problem.error, with_names(str(problem.error), self._names), RETRIEVE)
         self.failures.append((problem.name, why))
 
     def moved(self, count: int) -> None:
-        """`count` more bytes have arrived."""
+        """Record that `count` more bytes have arrived, and report the progress."""
         self._bytes += count
-        self._tell(self._bytes, self.files, 0)
+        self._report(self._bytes, self.files, 0)

@@ -1,4 +1,4 @@
-"""Rows and details of transfers."""
+"""Render transfers: table rows, the details dialog, the summary line and the dock shown in other views."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 
 
 BAR_CELLS = 12
-WORTH_SAYING_S = 1.0  # a transfer that failed earlier shows no duration
+DURATION_SHOWN_MIN_S = 1.0  # a transfer that fails sooner than this is shown without a duration
 TRANSFER_COLUMNS = (
     Column("name", "NAME", 26, flex=3),
-    Column("what", "WHAT", 10, priority=6),  # the arrow before the name says it, too
+    Column("what", "WHAT", 10, priority=6),  # dropped first: the arrow before the name shows the direction too
     Column("progress", "PROGRESS", BAR_CELLS + 5),
     Column("size", "DONE / SIZE", 20, align="right", priority=3),
     Column("rate", "RATE", 10, align="right", priority=2),
@@ -53,7 +53,10 @@ def transfer_cells(
     outcome_width: int = 0,
     names: Mapping[str, str] | None = None,
 ) -> Row:
-    """One row. `now` is monotonic; `names`: node names by id. Widths are in cells; 0: as wide as it is."""
+    """Return the cells of one row of the transfer list.
+
+    `now` is monotonic time, and `names` maps node ids to names. Widths are in terminal cells; 0 means unlimited.
+    """
     sign = {
         Direction.STORE: glyphs.store,
         Direction.RETRIEVE: glyphs.retrieve,
@@ -83,11 +86,14 @@ def transfer_cells(
 
 
 def priority_words(name: str, priority: int, *, many: bool = False) -> str:
-    """The effect of a new priority; for several transfers, the effect of the step."""
+    """Return the message that confirms a transfer's new priority.
+
+    With `many`, the message is about several transfers, and `priority` is the step by which each has changed.
+    """
     go = "go" if many else "goes"
     if not priority:
         return f"{name} {go} in the default order"
-    return f"{name} {go} {'before' if priority > 0 else 'after'} others ({priority:+d}); files that are moving continue"
+    return f"{name} {go} {'before' if priority > 0 else 'after'} others ({priority:+d}); running files continue"
 
 
 def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
@@ -106,21 +112,24 @@ def _progress(transfer: Transfer, glyphs: Glyphs) -> Cell:
 
 
 def _bar(transfer: Transfer, share: float, glyphs: Glyphs) -> Cell:
-    """Layers of a store: bytes with all copies, safe bytes, sent bytes."""
+    """Return the progress bar. For an upload it has three layers: fully replicated, durable and sent bytes."""
     if transfer.direction is not Direction.STORE or not transfer.size_bytes:
         return charts.bar(share, BAR_CELLS, glyphs)
-    everywhere, safe = (done / transfer.size_bytes for done in (transfer.copied_bytes, transfer.safe_bytes))
+    replicated, durable = (done / transfer.size_bytes for done in (transfer.copied_bytes, transfer.safe_bytes))
     shares: list[tuple[float, str, Tone]] = [
-        (everywhere, glyphs.full, "good"),
-        (safe, glyphs.safe, "accent"),
+        (replicated, glyphs.full, "good"),
+        (durable, glyphs.safe, "accent"),
         (share, glyphs.sent, "dim"),
     ]
     return charts.layers(shares, BAR_CELLS, glyphs)
 
 
 def _acknowledged(transfer: Transfer, names: Mapping[str, str]) -> str:
-    """The chunks of a file by node, nodes with equal numbers together; empty if not known."""
-    chunks = transfer.heard.chunks
+    """Return how many chunks of an upload each node has acknowledged, as in "n1,n2 12 n3 7".
+
+    Returns "" if that is unknown, or if the transfer is not the upload of a single file.
+    """
+    chunks = transfer.node_progress.chunks
     if transfer.direction is not Direction.STORE or transfer.files > 1 or not chunks:
         return ""
     holders: dict[int, list[str]] = {}
@@ -143,7 +152,10 @@ def _rate(transfer: Transfer, now: float) -> str:
 
 
 def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
-    """The remaining time, or that nothing moves. If all bytes are sent, copies are still being confirmed."""
+    """Return the TIME LEFT cell: the estimated time, or a status such as "stalled".
+
+    Once all bytes are transferred, an upload shows "confirming" and a download shows "checking".
+    """
     if transfer.state is TransferState.PAUSED:
         return cell("p resumes", "dim")
     if transfer.state is TransferState.QUEUED:
@@ -160,14 +172,15 @@ def time_left(transfer: Transfer, now: float, glyphs: Glyphs) -> Cell:
 
 
 def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
-    """The result: the error of a failed transfer, or the written path. Where it is narrow, the rate is more important
-    than the time and the number of files.
+    """Return the cell that summarises a finished transfer: its error, or its size, rate and destination.
+
+    If `width` is too small, the duration and then the number of files are omitted to keep the rate.
     """
     if transfer.state is TransferState.CANCELLED:
         return ((f"{glyphs.stopped} cancelled", "warn"), (f"  {fmt.printable(transfer.text)}".rstrip(), "dim"))
     if transfer.state is TransferState.FAILED:
         took = transfer.ended_at - transfer.begun_at
-        after = f" after {fmt.duration(took)}" if took >= WORTH_SAYING_S else ""
+        after = f" after {fmt.duration(took)}" if took >= DURATION_SHOWN_MIN_S else ""
         return ((f"{glyphs.down} failed{after}: ", "bad"), (fmt.printable(transfer.text), "bad"))
     if transfer.state is TransferState.SKIPPED:
         return ((f"{glyphs.done} skipped", "good"), (f"  {fmt.printable(transfer.text)}", "dim"))
@@ -175,58 +188,65 @@ def _outcome(transfer: Transfer, glyphs: Glyphs, width: int) -> Cell:
     many = f"{fmt.plural(transfer.files, 'file')}, " if transfer.files > 1 else ""
     size, mean = fmt.size(max(transfer.size_bytes, 0)), transfer.mean_per_s
     rate = f", {fmt.rate(mean)}" if mean else ""
-    done = f"{glyphs.done} {_WORDS[transfer.direction]}"
-    facts = [f"{many}{size} in {fmt.duration(took)}{rate}", f"{many}{size}{rate}", f"{size}{rate}"]
-    fitting = (fact for fact in facts if not width or len(done) + 2 + len(fact) <= width)
-    said: list[Span] = [(done, "good"), (f"  {next(fitting, facts[-1])}", "dim")]
+    done = f"{glyphs.done} {_DONE_WORDS[transfer.direction]}"
+    variants = [f"{many}{size} in {fmt.duration(took)}{rate}", f"{many}{size}{rate}", f"{size}{rate}"]
+    fitting = (variant for variant in variants if not width or len(done) + 2 + len(variant) <= width)
+    spans: list[Span] = [(done, "good"), (f"  {next(fitting, variants[-1])}", "dim")]
     if transfer.text:
-        said.append((f"  {fmt.printable(transfer.text)}", "warn"))
+        spans.append((f"  {fmt.printable(transfer.text)}", "warn"))
     if transfer.place and transfer.direction is Direction.RETRIEVE:
-        said.append((f"  {glyphs.into} {fmt.printable(transfer.place)}", ""))
-    return tuple(said)
+        spans.append((f"  {glyphs.into} {fmt.printable(transfer.place)}", ""))
+    return tuple(spans)
 
 
-_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved", Direction.REPAIR: "repaired"}
+_DONE_WORDS = {Direction.STORE: "stored", Direction.RETRIEVE: "retrieved", Direction.REPAIR: "repaired"}
 
 
 def counts(summary: Summary) -> list[str]:
-    """The number of unfinished transfers by state."""
+    """Return phrases such as "2 active" for the numbers of active, paused and queued transfers, omitting zeros."""
     named = ((summary.active, "active"), (summary.paused, "paused"), (summary.queued, "queued"))
     return [f"{count} {word}" for count, word in named if count]
 
 
 def what_is_left(summary: Summary) -> list[str]:
-    """The remaining bytes, and the time if it can be estimated."""
-    said = [f"{fmt.size(summary.left_bytes)} left"] if summary.under_way else []
-    return said + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
+    """Return phrases for the bytes left to transfer and, if it can be estimated, the remaining time."""
+    phrases = [f"{fmt.size(summary.left_bytes)} left"] if summary.under_way else []
+    return phrases + ([f"ETA {fmt.duration(summary.remaining_s)}"] if summary.remaining_s is not None else [])
 
 
 def summary_line(summary: Summary, glyphs: Glyphs, width: int, *, pointer: str = "   5 Transfers") -> Cell:
-    """All transfers in one line. `pointer` names the view that lists them, if there is room."""
+    """Return one line with the combined progress of all unfinished transfers, or an empty cell if there are none.
+
+    `pointer` names the view that lists them, and is appended if it fits into `width`.
+    """
     if not summary.under_way:
         return ()
     rate = fmt.rate(summary.store_rate + summary.retrieve_rate)
     parts = [*counts(summary), rate, *what_is_left(summary)]
     text = f"  {f' {glyphs.dot} '.join(parts)}"
     bar = charts.bar(min(summary.share, 0.999), min(BAR_CELLS, max(width - len(text), 4)), glyphs)
-    said: Cell = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), (text, ""))
-    return (*said, (pointer, "dim")) if pointer and len(text_of(said)) + len(pointer) < width else said
+    spans: Cell = (*bar, (f" {int(min(summary.share, 0.99) * 100):>3}%", "strong"), (text, ""))
+    return (*spans, (pointer, "dim")) if pointer and len(text_of(spans)) + len(pointer) < width else spans
 
 
 def transfer_lines(transfer: Transfer, now: float, glyphs: Glyphs, names: Mapping[str, str], width: int) -> list[Cell]:
-    """Everything known about a transfer. `now` is monotonic."""
-    lines = [_fact("what", f"{transfer.direction} {fmt.printable(transfer.name)}")]
+    """Return the lines of the details dialog for a transfer. `now` is monotonic time."""
+    lines = [_field("what", f"{transfer.direction} {fmt.printable(transfer.name)}")]
     if transfer.files > 1:
-        lines.append(_fact("files", f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"))
+        lines.append(_field("files", f"{fmt.count(transfer.files_done)} of {fmt.count(transfer.files)}"))
     if transfer.place:
-        lines.append(_fact("to" if transfer.direction is Direction.RETRIEVE else "from", fmt.printable(transfer.place)))
-    lines += [_fact("state", transfer.state, "bad" if transfer.state is TransferState.FAILED else "")]
+        lines.append(
+            _field("to" if transfer.direction is Direction.RETRIEVE else "from", fmt.printable(transfer.place))
+        )
+    lines += [_field("state", transfer.state, "bad" if transfer.state is TransferState.FAILED else "")]
     lines += _amounts(transfer)
-    lines += _pace(transfer, now, glyphs)
-    if transfer.direction is Direction.STORE and transfer.heard.chunks:
-        found = sorted((names.get(node, fmt.short_id(node)), count) for node, count in transfer.heard.chunks.items())
+    lines += _timing(transfer, now, glyphs)
+    if transfer.direction is Direction.STORE and transfer.node_progress.chunks:
+        found = sorted(
+            (names.get(node, fmt.short_id(node)), count) for node, count in transfer.node_progress.chunks.items()
+        )
         of = " (of the last reported file)" if transfer.files > 1 else ""
-        lines.append(_fact("chunks", ", ".join(f"{name} {fmt.count(count)}" for name, count in found) + of))
+        lines.append(_field("chunks", ", ".join(f"{name} {fmt.count(count)}" for name, count in found) + of))
     if transfer.text:
         tone: Tone = "bad" if transfer.state is TransferState.FAILED else ""
         lines += [(), *(cell(text, tone) for text in fmt.wrap(fmt.printable(transfer.text), max(width, 20)))]
@@ -234,54 +254,61 @@ def transfer_lines(transfer: Transfer, now: float, glyphs: Glyphs, names: Mappin
 
 
 def _amounts(transfer: Transfer) -> list[Cell]:
-    """The bytes that moved; of a store, also those that are safe and those with all copies."""
+    """Return the detail lines for the bytes transferred and, for an upload, the durable and fully replicated bytes."""
     size = fmt.size(transfer.size_bytes) if transfer.size_bytes >= 0 else "an unknown length"
     if transfer.state is TransferState.DONE or transfer.state is TransferState.QUEUED:
-        return [_fact("size", size)]
-    moved = _fact("moved", f"{fmt.size(transfer.done_bytes)} of {size}")
+        return [_field("size", size)]
+    moved = _field("done", f"{fmt.size(transfer.done_bytes)} of {size}")
     if transfer.direction is not Direction.STORE:
         return [moved]
     return [
         moved,
-        _fact("safe", f"{fmt.size(transfer.safe_bytes)}, on enough nodes"),
-        _fact("everywhere", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
+        _field("durable", f"{fmt.size(transfer.safe_bytes)}, on enough nodes"),
+        _field("replicated", f"{fmt.size(transfer.copied_bytes)}, with all copies"),
     ]
 
 
-def _pace(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
+def _timing(transfer: Transfer, now: float, glyphs: Glyphs) -> list[Cell]:
     if transfer.state is TransferState.QUEUED:
         return []
     took = fmt.duration((transfer.ended_at or now) - transfer.begun_at)
     if transfer.ended:
         mean = f", {fmt.rate(transfer.mean_per_s)} on average" if transfer.mean_per_s else ""
-        return [_fact("took", took + mean)]
+        return [_field("took", took + mean)]
     rate = fmt.rate(transfer.rate.per_s) if transfer.done_bytes else glyphs.dash
-    return [_fact("for", took), _fact("rate", rate), _fact("time left", text_of(time_left(transfer, now, glyphs)))]
+    return [
+        _field("elapsed", took),
+        _field("rate", rate),
+        _field("time left", text_of(time_left(transfer, now, glyphs))),
+    ]
 
 
-def _fact(name: str, value: str, tone: Tone = "") -> Cell:
+def _field(name: str, value: str, tone: Tone = "") -> Cell:
     return ((f"{name:<12}", "dim"), (value, tone))
 
 
 def tab_line(transfers: Iterable[Transfer], tab: str) -> Cell:
-    """All tabs with their counts, the current one marked."""
+    """Return the tab bar of the Transfers view, with the number of transfers in each tab and `tab` highlighted."""
     listed = list(transfers)
     spans: list[Span] = [(" [ ]  ", "dim")]
     for name in NAMES:
         count = len(in_tab(listed, name))
         tone: Tone = "accent" if name == tab else "dim"
-        said = f"{name} {count}" if count else name
-        spans.append((f"[{said}] " if name == tab else f" {said}  ", tone))
+        label = f"{name} {count}" if count else name
+        spans.append((f"[{label}] " if name == tab else f" {label}  ", tone))
     return tuple(spans)
 
 
-ROWS = 3  # transfers by name; the height is the same for fewer, so that the view does not jump
+ROWS = 3  # transfers listed in the dock; its height is fixed, so that the view above does not jump
 
 
 def dock_lines(
     transfers: Sequence[Transfer], now: float, glyphs: Glyphs, width: int, names: Mapping[str, str] | None = None
 ) -> list[Cell]:
-    """Empty if there are no unfinished transfers, else 1 + ROWS lines. `names`: node names by id."""
+    """Return the lines of the transfer dock: a summary and ROWS rows, or [] if all transfers have finished.
+
+    `names` maps node ids to names.
+    """
     summary = summary_line(summarise(transfers, now), glyphs, width)
     if not summary:
         return []
@@ -290,12 +317,12 @@ def dock_lines(
     name_width = next(each.width for each in placed if each.column.name == "name")
     rows = [transfer_cells(transfer, now, glyphs, name_width=name_width, names=names) for transfer in moving]
     lines: list[Cell] = [((" ", ""), *summary)]
-    lines += [((" ", ""), *_joined(row, placed, glyphs.ellipsis)) for row in rows]
+    lines += [((" ", ""), *_join_cells(row, placed, glyphs.ellipsis)) for row in rows]
     return [*lines, *[()] * (ROWS - len(rows))]
 
 
-def _joined(row: Row, placed: Sequence[Placed], ellipsis: str) -> Cell:
-    """The cells of a row, each padded to the width of its column."""
+def _join_cells(row: Row, placed: Sequence[Placed], ellipsis: str) -> Cell:
+    """Join the cells of a row into one line, each clipped and padded to the width of its column."""
     spans: list[Span] = []
     for each in placed:
         clipped, length = clip_cell(row.get(each.column.name, NOTHING), each.width, ellipsis)
@@ -305,16 +332,16 @@ def _joined(row: Row, placed: Sequence[Placed], ellipsis: str) -> Cell:
     return tuple(spans[:-1])
 
 
-def transfers_empty(picture: ViewModel) -> list[Cell]:
-    """Shown if there are no transfers."""
-    absent = why_empty(picture, "Transfers")
+def transfers_empty(view_model: ViewModel) -> list[Cell]:
+    """Return the lines to show instead of an empty transfer list."""
+    absent = why_empty(view_model, "Transfers")
     if absent:
         return absent
-    if not picture.keys.entries and not picture.keys.loading:
-        return keys_empty(picture)
-    stores: Cell = (("s", "accent"), (" stores, ", "dim")) if picture.changeable else ()
+    if not view_model.keys.entries and not view_model.keys.loading:
+        return keys_empty(view_model)
+    stores: Cell = (("s", "accent"), (" stores, ", "dim")) if view_model.changeable else ()
     return [
-        cell("Nothing is being moved.", "dim"),
+        cell("No transfer is running.", "dim"),
         (),
         (*stores, ("r", "accent"), (" retrieves the selected key", "dim")),
     ]

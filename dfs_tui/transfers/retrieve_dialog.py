@@ -1,4 +1,4 @@
-"""The dialog for retrieving: where to write the files, and what to do if they exist."""
+"""The download dialog, which asks where to write the files and what to do if they already exist."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ from dfs_tui.widgets.path_completion import free_name
 from dfs_tui.widgets.path_dialogs import PlaceDialog
 
 KEYS_SHOWN = 5
-TAKEN_ROUND = (IfExists.NUMBER, IfExists.SKIP, IfExists.REPLACE)
-TAKEN_WORDS = {
+IF_EXISTS_CHOICES = (IfExists.NUMBER, IfExists.SKIP, IfExists.REPLACE)
+IF_EXISTS_TEXTS = {
     IfExists.NUMBER: "the new file gets a number",
     IfExists.SKIP: "the existing file stays",
     IfExists.REPLACE: "the new file replaces it",
@@ -27,9 +27,12 @@ TAKEN_WORDS = {
 
 
 class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
-    """Returns what to retrieve and where to. Several keys go into one folder, with or without their own folders."""
+    """A dialog that asks for the destination of a download, and returns one request per key or folder.
 
-    BINDINGS: ClassVar[list[BindingType]] = [  # keys that a text field does not use
+    Several keys go into one directory, either keeping their subfolders or flattened.
+    """
+
+    BINDINGS: ClassVar[list[BindingType]] = [  # shortcuts that the text field does not use
         Binding("ctrl+t", "taken", show=False),
         Binding("ctrl+n", "flat", show=False),
     ]
@@ -44,7 +47,10 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
         name: str = "",
         if_exists: IfExists = IfExists.NUMBER,
     ) -> None:
-        """`name`: the file's name in a folder, if it is not the last part of the key (an older version)."""
+        """Create the dialog for `entries`, with `place` as the proposed destination.
+
+        `name` is the local file name if it should differ from the last part of the key, as for an older version.
+        """
         self._entries = tuple(entries)
         self._file_name = name
         self._shared = shared_folder([entry.key for entry in entries])
@@ -52,12 +58,20 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
         self._many, self._flat = len(entries) > 1, False
         noun = "folders" if all(entry.key.endswith("/") for entry in entries) else "keys"
         title = f"Retrieve {f'{len(entries)} {noun}' if self._many else entries[0].key}"
-        above = self._about(glyphs.ellipsis)
+        above = self._header_lines(glyphs.ellipsis)
         super().__init__(
-            title, "to", place, list_folder, self._requests, self._written, self._ending, glyphs, above=above
+            title,
+            "to",
+            place,
+            list_folder,
+            self._requests,
+            self._destination_lines,
+            self._footer_lines,
+            glyphs,
+            above=above,
         )
 
-    def _about(self, ellipsis: str) -> list[Cell]:
+    def _header_lines(self, ellipsis: str) -> list[Cell]:
         lines: list[Cell] = []
         for entry in self._entries[:KEYS_SHOWN]:
             key = fmt.clip_middle(fmt.printable(entry.key), 54, ellipsis)
@@ -78,7 +92,7 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
             )
         base = typed.rstrip("/") + "/"
         names = [""] * len(self._entries)
-        if self._flat and self._if_exists is not IfExists.NUMBER:  # with numbers, the writer finds a free name itself
+        if self._flat and self._if_exists is not IfExists.NUMBER:  # with NUMBER, the writer picks a free name itself
             names = flat_names([entry.key for entry in self._entries])
         return tuple(
             RetrieveRequested(
@@ -93,31 +107,31 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
         )
 
     def action_taken(self) -> None:
-        """Change what happens to files that exist."""
-        self._if_exists = TAKEN_ROUND[(TAKEN_ROUND.index(self._if_exists) + 1) % len(TAKEN_ROUND)]
+        """Switch to the next choice for existing files: number, skip or overwrite."""
+        self._if_exists = IF_EXISTS_CHOICES[(IF_EXISTS_CHOICES.index(self._if_exists) + 1) % len(IF_EXISTS_CHOICES)]
         self.say()
 
     def action_flat(self) -> None:
-        """Switch between keeping the folders and one folder for all files."""
+        """Toggle between keeping the subfolders and writing all files into one directory."""
         self._flat = self._many and not self._flat
         self.say()
 
-    def _written(self, typed: str) -> Sequence[Cell]:
+    def _destination_lines(self, typed: str) -> Sequence[Cell]:
         leaf = fmt.printable(self._file_name or leaf_of(self._entries[0].key))
         leaf += "/ with everything in it" if self._entries[0].key.endswith("/") else ""
         if self._many:
             where = f"{typed.rstrip('/')}/ ..., one file for each key"
-            said = f"{where}, {'all in this folder' if self._flat else 'in their own folders'}"
+            destination = f"{where}, {'all in this directory' if self._flat else 'in subdirectories'}"
         elif typed.endswith("/"):
-            said = f"{typed}{leaf}"
+            destination = f"{typed}{leaf}"
         else:
-            return [(("writes  ", "dim"), (typed, ""), (", or into it if it is a folder", "dim"))]
-        return [(("writes  ", "dim"), (fmt.clip_middle(said, 60, self.glyphs.ellipsis), ""))]
+            return [(("writes  ", "dim"), (typed, ""), (", or into it if it is a directory", "dim"))]
+        return [(("writes  ", "dim"), (fmt.clip_middle(destination, 60, self.glyphs.ellipsis), ""))]
 
-    def _ending(self) -> Sequence[Cell]:
+    def _footer_lines(self) -> Sequence[Cell]:
         warns = self._if_exists is IfExists.REPLACE
-        words = (f"{self.glyphs.attention} " if warns else "") + TAKEN_WORDS[self._if_exists]
-        if_exists = chosen("ctrl+t", ("number", "skip", "overwrite"), TAKEN_ROUND.index(self._if_exists))
+        words = (f"{self.glyphs.attention} " if warns else "") + IF_EXISTS_TEXTS[self._if_exists]
+        if_exists = chosen("ctrl+t", ("number", "skip", "overwrite"), IF_EXISTS_CHOICES.index(self._if_exists))
         lines: list[Cell] = [(*if_exists, (f" {words}", "warn" if warns else "dim"))]
         if self._many:
             lines.append(chosen("ctrl+n", ("keep folders", "names only"), int(self._flat)))
@@ -125,7 +139,10 @@ class RetrieveDialog(PlaceDialog[tuple[RetrieveRequested, ...]]):
 
 
 def chosen(key: str, names: Sequence[str], which: int) -> Cell:
-    """A key and its options. Brackets mark the chosen one, so that it is visible without colours."""
+    """Render a shortcut followed by the options that it cycles through.
+
+    The selected option, at index `which`, is in brackets so that it is visible without colours.
+    """
     spans: list[Span] = [(key, "accent"), (" ", "")]
     for index, name in enumerate(names):
         spans.append((f"[{name}]", "strong") if index == which else (f" {name} ", "dim"))
@@ -133,7 +150,7 @@ def chosen(key: str, names: Sequence[str], which: int) -> Cell:
 
 
 def flat_names(keys: Sequence[str]) -> list[str]:
-    """The last parts of keys. Equal ones get numbers, so that no two keys share a file."""
+    """Return the last path component of each key. Duplicates are numbered, so that no two keys share a file name."""
     taken: set[str] = set()
     names: list[str] = []
     for key in keys:
@@ -143,7 +160,7 @@ def flat_names(keys: Sequence[str]) -> list[str]:
 
 
 def shared_folder(keys: Sequence[str]) -> str:
-    """The folder that contains all keys, with a slash at the end; empty if there is none."""
+    """Return the deepest folder that contains all `keys`, with a trailing slash, or "" if there is none."""
     folders = [parent_of(key).rstrip("/") for key in keys]
     shared = posixpath.commonpath(folders) if all(folders) else ""
     return f"{shared}/" if shared else ""

@@ -1,4 +1,4 @@
-"""Practice pictures for the first steps, since not everybody has files at hand that take a while to store."""
+"""Generate sample images for the first-run guide, since a new user may have no files that take a while to upload."""
 
 from __future__ import annotations
 
@@ -6,17 +6,20 @@ import random
 from pathlib import Path
 
 PICTURES = 40
-WIDTH = HEIGHT = 1182  # together with the header, just below one chunk
-SKY = 400  # lines; the ground is black and takes no space in the folder
+WIDTH = HEIGHT = 1182  # with the header, an image is just smaller than one chunk
+SKY = 400  # rows of pixels; the rest is black and is written as a sparse hole
 
 
-def make_pictures(folder: Path) -> Path:
-    """Write pictures of evening skies to a folder in `folder`. Each is a new one, so that all are sent. Blocks."""
-    made = folder / "practice"
+def make_pictures(directory: Path) -> Path:
+    """Write sample images to a new subdirectory of `directory`, and return its path. Does blocking I/O.
+
+    The colours are random, so that no image is deduplicated and all of them are uploaded.
+    """
+    made = directory / "practice"
     made.mkdir(exist_ok=True)
-    dice = random.SystemRandom()
+    rng = random.SystemRandom()
     for number in range(1, PICTURES + 1):
-        above, below = (dice.choices(range(30, 226), k=3) for _ in range(2))
+        above, below = (rng.choices(range(30, 226), k=3) for _ in range(2))
         with (made / f"evening-{number:02}.ppm").open("wb") as picture:
             picture.write(f"P6 {WIDTH} {HEIGHT} 255\n".encode())
             for line in range(SKY):

@@ -1,6 +1,7 @@
-"""What is to be stored: files below paths, also of a text that was dropped.
+"""Find the local files to upload: scan directories, and extract the paths from dropped text.
 
-`dfs_core.client` decides which files belong to a folder and how they are named, as for the command line.
+`dfs_core.client` decides which files in a directory are included and which keys they get, as it does for the command
+line.
 """
 
 from __future__ import annotations
@@ -22,12 +23,16 @@ FILES_MAX = 200_000
 
 
 async def scan(paths: Sequence[str], excluded: Excluded = ALL) -> Scan:
-    """The files below `paths`. SourceError: a pattern is not valid, or the disk does not answer in time."""
+    """Return the files at or below `paths`, except those that `excluded` matches.
+
+    Raises SourceError if an exclude pattern is invalid, there are more than FILES_MAX files, or the disk does not
+    respond in time.
+    """
     return await with_deadline(SCAN_TIMEOUT_S, lambda: _scan(paths, excluded))
 
 
 async def dropped_paths(text: str) -> tuple[str, ...]:
-    """The existing absolute paths in a text that was dropped or pasted; empty if the text is something else."""
+    """Return the existing absolute paths that a dropped or pasted text names, or () if it is some other text."""
     home = user_home()
     return await with_deadline(DISK_TIMEOUT_S, lambda: paths_in(text, _exists, home=home))
 
@@ -48,7 +53,7 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
         name = key_part(root.name) or "files"
         how = Walked(
             folders=True,
-            left_out=lambda path: skipped.append(Skipped(path, "holds data of dfs itself")),
+            left_out=lambda path: skipped.append(Skipped(path, "holds dfs's own data")),
             excluded=excluded,
         )
         for found in walk(Root(str(root), name, root.is_dir()), how):
@@ -61,17 +66,17 @@ def _scan(paths: Sequence[str], excluded: Excluded) -> Scan:
                 continue
             files.append(Found(found.path, found.key, found.facts.st_size))
             if len(files) > FILES_MAX:
-                raise SourceError(f"more than {FILES_MAX} files: store the folders in it one by one")
+                raise SourceError(f"more than {FILES_MAX} files: store the subdirectories one at a time")
     return Scan(tuple(paths), tuple(files), tuple(skipped), tuple(folders))
 
 
 def _reason(path: str, text: str) -> str:
-    """An error's text without the leading path, which is shown beside it."""
+    """Return the error message `text` without its leading `path`, which the dialog shows separately."""
     return text.removeprefix(path).lstrip(": ")
 
 
 def _exists(path: str) -> bool:
     try:
         return Path(path).is_absolute() and os.path.lexists(path)
-    except ValueError:  # a character that no path can have
+    except ValueError:  # the text contains a character that is invalid in paths
         return False

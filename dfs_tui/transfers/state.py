@@ -1,8 +1,8 @@
-"""Transfers: what moves, how fast, how long it will take, and the results.
+"""The state of all transfers: their progress, rate, remaining time and result.
 
-*Own* transfers were started by this dashboard, which counts their bytes itself. *Reported* ones are what nodes report
-about transfers of any client. Nodes also report our own transfers: such a report adds the acknowledged chunks to the
-own transfer and is not shown separately.
+*Own* transfers were started by this dashboard, which counts their bytes itself. *Reported* transfers are those of any
+client, known only from the reports of nodes. Nodes report our own transfers too. Such a report is merged into the own
+transfer, adding the acknowledged chunks, and gets no separate row.
 """
 
 from __future__ import annotations
@@ -26,7 +26,12 @@ from dfs_tui.transfers.upload_plan import ALL, Plan
 
 
 class StoreProgress(msgspec.Struct, frozen=True):
-    """`under_way`: safe bytes and bytes with all copies, by key. `chunks`: chunks of the last file, by node."""
+    """The replication progress of an upload, according to the node's reports.
+
+    `done_bytes` and `done_copied` are the durable and the fully replicated bytes of the finished files. `under_way`
+    holds the same two numbers for each key in progress. `chunks` maps each node to the number of chunks that it holds
+    of the file reported last.
+    """
 
     done_bytes: int = 0
     done_copied: int = 0
@@ -34,7 +39,10 @@ class StoreProgress(msgspec.Struct, frozen=True):
     chunks: Mapping[str, int] = {}
 
     def heard(self, report: NodeTransfer) -> StoreProgress:
-        """The progress after a report about one file. Copies that are made after a file is done do not count."""
+        """Return the progress updated with a node's report about one file.
+
+        Copies that are made after the file has finished are not counted.
+        """
         rest = {key: found for key, found in self.under_way.items() if key != report.key}
         chunks = report.copies or self.chunks
         if report.state not in ENDED:
@@ -42,7 +50,7 @@ class StoreProgress(msgspec.Struct, frozen=True):
                 self, under_way={**rest, report.key: (report.bytes_done, report.bytes_copied)}, chunks=chunks
             )
         known = report.key in self.under_way
-        if report.state != TransferState.DONE or not known:  # reported twice, or the first reports were dropped
+        if report.state != TransferState.DONE or not known:  # failed, a duplicate, or the earlier reports were lost
             return replace(self, under_way=rest, chunks=chunks)
         return StoreProgress(self.done_bytes + report.bytes_done, self.done_copied + report.bytes_copied, rest, chunks)
 
@@ -56,14 +64,17 @@ class StoreProgress(msgspec.Struct, frozen=True):
 
 
 E = TypeVar("E", bound=StrEnum)
-REPORTED_S = 5.0  # how long after its end a node may begin to report an own transfer
-LINGER_S = 30.0  # how long the home screen shows a transfer after its end
-PRIORITY_MAX = 9  # the lowest is the negative of it
+REPORTED_S = 5.0  # a node's first report of an own transfer may arrive this long after the transfer has stopped
+LINGER_S = 30.0  # how long the home screen keeps showing a finished transfer
+PRIORITY_MAX = 9  # priorities range from -PRIORITY_MAX to PRIORITY_MAX
 ENDED_MAX = 500  # finished transfers to keep; the oldest are removed first
 
 
 class Transfer(msgspec.Struct, frozen=True):
-    """One transfer. `begun_at` and `ended_at` are monotonic; `size_bytes` is -1 if unknown."""
+    """The state of one upload, download or repair. `begun_at` and `ended_at` are monotonic times.
+
+    `size_bytes` is -1 if the size is unknown.
+    """
 
     id: str
     direction: Direction
@@ -78,11 +89,11 @@ class Transfer(msgspec.Struct, frozen=True):
     ended_at: float = 0.0
     text: str = ""
     place: str = ""
-    path: str = ""  # the written path in full
+    path: str = ""  # the full local path of a finished download
     keys: frozenset[str] = frozenset()
     priority: int = 0
-    heard: StoreProgress = StoreProgress()  # of a store: what the node reported
-    stored_bytes: int = 0  # of an own store: size of the files that are stored completely
+    node_progress: StoreProgress = StoreProgress()  # for an upload: the replication progress that the node has reported
+    stored_bytes: int = 0  # for an own upload: the total size of the files that are stored completely
 
     @property
     def done_bytes(self) -> int:
@@ -90,17 +101,20 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def safe_bytes(self) -> int:
-        """Bytes of a store that are known to have enough copies to be safe."""
-        return min(max(self.stored_bytes, self.heard.safe_bytes), self.done_bytes)
+        """The number of bytes of an upload that are known to be durable, that is, on a write quorum of nodes."""
+        return min(max(self.stored_bytes, self.node_progress.safe_bytes), self.done_bytes)
 
     @property
     def copied_bytes(self) -> int:
-        """Bytes of a store that are known to have all copies."""
-        return min(self.heard.copied_bytes, self.safe_bytes)
+        """The number of bytes of an upload that are known to have their target number of copies."""
+        return min(self.node_progress.copied_bytes, self.safe_bytes)
 
     @property
     def mean_per_s(self) -> float | None:
-        """Mean rate from the first byte, or the last pause, to the end; None if that took no time."""
+        """The mean rate in bytes per second from the first byte, or the last resume, to the end.
+
+        It is None if no time has elapsed.
+        """
         took = self.ended_at - self.begun_at
         return (self.done_bytes - self.rate.first) / took if took > 0 else None
 
@@ -110,7 +124,7 @@ class Transfer(msgspec.Struct, frozen=True):
 
     @property
     def waits(self) -> bool:
-        """Does a part of it still wait for a slot?"""
+        """Whether some of the transfer's files may still be waiting for a slot, so that its priority matters."""
         if self.state is TransferState.ACTIVE:
             return self.files - self.files_done > 1
         return not self.ended
@@ -120,7 +134,10 @@ Transfers = Mapping[str, Transfer]
 
 
 def after(transfers: Transfers, event: events.TransferEvent, now: float) -> Transfers:
-    """The transfers after `event`. `now` is monotonic. Events about unknown or finished transfers change nothing."""
+    """Return `transfers` updated with `event`. `now` is monotonic time.
+
+    Events about unknown or finished transfers are ignored.
+    """
     match event:
         case events.TransferReported():
             return reported(transfers, event.link, event.transfer, now)
@@ -137,11 +154,11 @@ def after(transfers: Transfers, event: events.TransferEvent, now: float) -> Tran
         case events.TransferEnded():
             transfer = _ended(transfer, event, now)
         case events.TransferHeld():
-            state = TransferState.PAUSED if event.paused else TransferState.QUEUED  # continued: it waits again
+            state = TransferState.PAUSED if event.paused else TransferState.QUEUED  # a resumed transfer is queued again
             transfer = replace(transfer, state=state, rate=Rate.begin(now, transfer.done_bytes))
         case events.TransferPrioritised():
             transfer = replace(transfer, priority=event.priority)
-    return _bounded({**transfers, event.id: transfer})
+    return _trim_finished({**transfers, event.id: transfer})
 
 
 def _queued(event: events.TransferQueued, now: float) -> Transfer:
@@ -161,7 +178,7 @@ def _queued(event: events.TransferQueued, now: float) -> Transfer:
 
 
 def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) -> Transfer:
-    """Bytes moved. The first ones start the clock."""
+    """Return `transfer` updated with a progress event. The first such event makes it active and starts its clock."""
     if transfer.state is TransferState.PAUSED:
         return transfer
     if transfer.state is TransferState.QUEUED:
@@ -172,7 +189,7 @@ def _advanced(transfer: Transfer, event: events.TransferAdvanced, now: float) ->
 
 
 def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Transfer:
-    """Its numbers stay."""
+    """Return `transfer` marked as ended. A successful one is shown as complete; any other keeps its last progress."""
     if event.state is TransferState.DONE:
         whole = max(transfer.size_bytes, transfer.done_bytes)
         rate = transfer.rate.observe(now, whole)
@@ -182,18 +199,22 @@ def _ended(transfer: Transfer, event: events.TransferEnded, now: float) -> Trans
 
 
 def reported(transfers: Transfers, link: str, report: NodeTransfer, now: float) -> Transfers:
-    """A node's report: adds the safe bytes to an own transfer, or updates a reported one."""
+    """Return `transfers` updated with a report from the node on connection `link`.
+
+    A report about an own transfer only adds its replication progress. Any other report creates or updates a separate
+    entry.
+    """
     name = f"{link}/{report.id}"
     known = transfers.get(name)
-    mine = _own_of(transfers.values(), report, now) if known is None else None
+    mine = _match_own_transfer(transfers.values(), report, now) if known is None else None
     if mine is not None:
-        return {**transfers, mine.id: replace(mine, heard=mine.heard.heard(report))}
+        return {**transfers, mine.id: replace(mine, node_progress=mine.node_progress.heard(report))}
     if known is not None and known.ended:
         return transfers
-    state = _known(TransferState, report.state, TransferState.ACTIVE)
+    state = _parse_enum(TransferState, report.state, TransferState.ACTIVE)
     base = known or Transfer(
         id=name,
-        direction=_known(Direction, report.direction, Direction.REPAIR),
+        direction=_parse_enum(Direction, report.direction, Direction.REPAIR),
         name=report.key,
         state=state,
         size_bytes=report.bytes_total,
@@ -207,61 +228,72 @@ def reported(transfers: Transfers, link: str, report: NodeTransfer, now: float) 
         state=state,
         size_bytes=report.bytes_total,
         rate=base.rate.observe(now, report.bytes_done),
-        heard=base.heard.heard(report),
+        node_progress=base.node_progress.heard(report),
         text=report.error,
         ended_at=now if over else 0.0,
         files_done=1 if state is TransferState.DONE else 0,
     )
-    return _bounded({**transfers, name: moved})
+    return _trim_finished({**transfers, name: moved})
 
 
-def _known(kind: type[E], word: str, otherwise: E) -> E:
-    """A word of a node, which may be newer than this dashboard."""
+def _parse_enum(kind: type[E], word: str, otherwise: E) -> E:
+    """Return the member of the enum `kind` with the value `word`, or `otherwise` for a value from a newer node."""
     return next((each for each in kind if each == word), otherwise)
 
 
 def link_gone(transfers: Transfers, link: str, now: float) -> Transfers:
-    """A lost link reports no more transfers, so those that are not ours count as over."""
-    orphans = {
-        transfer.id: replace(transfer, state=TransferState.FAILED, ended_at=now, text="its node went away")
+    """Return `transfers` with other clients' unfinished transfers on the lost connection `link` marked as failed.
+
+    No more reports will arrive for them.
+    """
+    lost = {
+        transfer.id: replace(transfer, state=TransferState.FAILED, ended_at=now, text="lost the connection to its node")
         for transfer in transfers.values()
         if not transfer.own and not transfer.ended and transfer.id.startswith(f"{link}/")
     }
-    return {**transfers, **orphans} if orphans else transfers
+    return {**transfers, **lost} if lost else transfers
 
 
-def _own_of(transfers: Iterable[Transfer], report: NodeTransfer, now: float) -> Transfer | None:
-    """The own transfer that a report is about; None: it is another client's.
+def _match_own_transfer(transfers: Iterable[Transfer], report: NodeTransfer, now: float) -> Transfer | None:
+    """Return the own transfer that `report` is about, or None if it is about another client's transfer.
 
-    Others may move the same keys later. Their first report says that they are active, while nothing of ours has moved
-    for a while. Reports after the end are about copies that are made later, and may take any time.
+    Another client may transfer the same keys later. So a report of a running transfer only matches an own transfer that
+    is active or was so recently. A report of a finished transfer matches at any time, because it may be about copies
+    that were made much later.
     """
     for transfer in transfers:
         if (
             transfer.own
             and transfer.direction == report.direction
-            and (report.state in ENDED or _moved_lately(transfer, now))
-            and (report.key in transfer.keys or _has_group(transfer.keys, report.key))
+            and (report.state in ENDED or _recently_active(transfer, now))
+            and (report.key in transfer.keys or _matches_batch(transfer.keys, report.key))
         ):
             return transfer
     return None
 
 
-def _moved_lately(transfer: Transfer, now: float) -> bool:
-    """Can something of it be under way? The rate begins anew when it is queued, paused or resumed."""
+def _recently_active(transfer: Transfer, now: float) -> bool:
+    """Return whether `transfer` is active, or was queued, paused, resumed or ended within the last REPORTED_S.
+
+    The time of the first three is `rate.begun_at`, because each of them restarts the rate.
+    """
     changed = max(transfer.ended_at, transfer.rate.begun_at)
     return transfer.state is TransferState.ACTIVE or now - changed < REPORTED_S
 
 
-def _has_group(keys: frozenset[str], folder: str) -> bool:
-    """Can some of the keys be reported together as `folder`? Small files are, by the deepest folder of all of them."""
+def _matches_batch(keys: frozenset[str], folder: str) -> bool:
+    """Return whether a node's report about `folder` could refer to some of `keys`.
+
+    A node reports a batch of small files under the deepest folder that contains them all, or under "/" if there is
+    none.
+    """
     if folder != "/":
         return folder.endswith("/") and any(key.startswith(folder) for key in keys)
     top = next(iter(keys), "").partition("/")[0] + "/"
     return len(keys) > 1 and not all(key.startswith(top) for key in keys)
 
 
-def _bounded(transfers: Transfers) -> Transfers:
+def _trim_finished(transfers: Transfers) -> Transfers:
     over = sum(transfer.ended for transfer in transfers.values()) - ENDED_MAX
     if over <= 0:
         return transfers
@@ -274,29 +306,32 @@ _RANK = {TransferState.ACTIVE: 0, TransferState.PAUSED: 0, TransferState.QUEUED:
 
 
 def in_order(transfers: Iterable[Transfer]) -> list[Transfer]:
-    """Active ones in the order they began, then queued ones in order, then finished ones, newest first."""
-    return sorted(transfers, key=_place)
+    """Sort transfers for display: active and paused by start time, then queued by priority, then finished.
+
+    Finished transfers are sorted newest first.
+    """
+    return sorted(transfers, key=_sort_key)
 
 
-def _place(transfer: Transfer) -> tuple[int, int, float, str]:
+def _sort_key(transfer: Transfer) -> tuple[int, int, float, str]:
     rank = _RANK.get(transfer.state, 2)
     first = -transfer.priority if transfer.state is TransferState.QUEUED else 0
     return rank, first, -transfer.ended_at if transfer.ended else transfer.begun_at, transfer.id
 
 
 def recent(transfers: Iterable[Transfer], now: float) -> list[Transfer]:
-    """For the home screen: active, queued, or finished a moment ago."""
+    """Return the transfers for the home screen, sorted: those that are unfinished or ended within LINGER_S."""
     return in_order(t for t in transfers if not t.ended or now - t.ended_at < LINGER_S)
 
 
 def path_retrieved_to(key: str, transfers: Transfers) -> str:
-    """The path that `key` was last written to; empty if it was not, or that is forgotten."""
+    """Return the local path to which `key` was last downloaded, or "" if `transfers` has no such download."""
     found = (t for t in transfers.values() if t.path and key in t.keys)
     return next((transfer.path for transfer in in_order(found)), "")
 
 
 class Summary(msgspec.Struct, frozen=True):
-    """All transfers in one line."""
+    """Totals over all transfers, for the summary line."""
 
     active: int
     queued: int
@@ -305,7 +340,7 @@ class Summary(msgspec.Struct, frozen=True):
     left_bytes: int
     store_rate: float
     retrieve_rate: float
-    share: float  # of the bytes of all unfinished transfers, 0 to 1
+    share: float  # the completed fraction of the bytes of all unfinished transfers, from 0 to 1
     remaining_s: float | None
 
     @property
@@ -314,7 +349,7 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 def summarise(transfers: Iterable[Transfer], now: float) -> Summary:
-    """Add up counts and bytes. The rate is that of active transfers only."""
+    """Add up the counts and bytes of `transfers`. The rates include only active transfers that are not stalled."""
     every = list(transfers)
     states = Counter(transfer.state for transfer in every)
     sized = [transfer for transfer in every if not transfer.ended and transfer.size_bytes >= 0]
@@ -348,17 +383,21 @@ NAMES = tuple(TABS)
 
 
 def next_tab(tab: str, step: int) -> str:
-    """The tab `step` positions further, wrapping around."""
+    """Return the tab that is `step` positions after `tab`, wrapping around."""
     return NAMES[(NAMES.index(tab) + step) % len(NAMES)]
 
 
 def in_tab(transfers: Iterable[Transfer], tab: str) -> list[Transfer]:
-    """The transfers that belong to `tab`, in the same order."""
+    """Return the transfers whose state belongs to `tab`, keeping their order."""
     return [transfer for transfer in transfers if transfer.state in TABS[tab]]
 
 
 class StoreRequested(msgspec.Struct, frozen=True):
-    """The store dialog was confirmed. `folder`: the key folder that was typed. `slowly`: rest before each file."""
+    """An upload that the user has requested.
+
+    `origin` is the local path that was chosen, or "" if there were several. `folder` is the destination as typed. If
+    `slowly` is set, the upload pauses before each file.
+    """
 
     plan: Plan
     origin: str
@@ -368,11 +407,14 @@ class StoreRequested(msgspec.Struct, frozen=True):
 
 
 class RetrieveRequested(msgspec.Struct, frozen=True):
-    """The retrieve dialog was confirmed. `place` is the typed folder or path, `~` allowed.
+    """A download of one key or folder that the user has requested.
 
-    A `key` with a slash at the end is a folder, and `keys` are those in it. `version` 0 is the current one. `name` is
-    the name in `place`; empty: the last part of the key. `base` is the chosen folder when several keys are written
-    below it. `if_exists`: what to do if there is such a file.
+    - `key` is a folder if it ends in a slash. `keys` then holds the keys below it.
+    - `place` is the local directory or file path as typed, and may start with `~`.
+    - `version` is 0 for the current version.
+    - `name` is the file name to use inside `place`, or "" for the last part of the key.
+    - `base` is the directory that the user chose, if several keys are written below it.
+    - `if_exists` says what to do if the local file already exists.
     """
 
     key: str
@@ -383,7 +425,7 @@ class RetrieveRequested(msgspec.Struct, frozen=True):
     base: str = ""
     if_exists: IfExists = IfExists.NUMBER
     keys: frozenset[str] = frozenset()
-    at_s: float = 0.0  # of a folder: as it was at this moment; 0: as it is
+    at_s: float = 0.0  # for a folder: download it as it was at this Unix time; 0 means its current state
 
     @property
     def is_folder(self) -> bool:
@@ -391,5 +433,5 @@ class RetrieveRequested(msgspec.Struct, frozen=True):
 
     @property
     def leaf(self) -> str:
-        """The name in `place` if that is a folder."""
+        """The local name of the downloaded file or folder, used if `place` is a directory."""
         return self.name or leaf_of(self.key)

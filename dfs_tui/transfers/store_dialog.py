@@ -1,7 +1,7 @@
-"""The dialog for storing: which files, under which keys, how large, what is left out and why.
+"""The upload dialog, which shows the files to store, their keys and size, and which files are skipped and why.
 
-It opens with the dropped paths, or empty for typing one. More files can be dropped while it is open. Folders are read
-in a worker. Before the dialog is confirmed, no file is opened.
+It opens with the dropped paths, or with an empty field for typing a path. More files can be dropped while it is open.
+Directories are scanned in a background worker. No file is opened until the user confirms the dialog.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ from dfs_tui.widgets.table import VirtualTable
 from dfs_tui.widgets.text_lines import Lines
 
 _PATTERNS = "*.tmp node_modules/ !keep.tmp"
-_CACHES = ("caches too", "no caches")
-_KEYS = "space leave out or take in   * reverse   enter done   esc back"
+_CACHES = ("with caches", "no caches")
+_KEYS = "space exclude or include   * invert   enter done   esc back"
 _COLUMNS = (
     Column("mark", "", 2),
     Column("name", "", 10, flex=1),
@@ -45,7 +45,7 @@ _COLUMNS = (
 
 
 class FileListDialog(ListDialog[frozenset[str]]):
-    """Returns the paths that are left out."""
+    """A dialog for excluding individual files from an upload. It returns the paths of the excluded files."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("space", "turn", show=False, priority=True),
@@ -56,7 +56,7 @@ class FileListDialog(ListDialog[frozenset[str]]):
     def __init__(self, files: Sequence[Found], left_out: Collection[str], glyphs: Glyphs) -> None:
         self._counted = Lines("file-list-count")
         table = VirtualTable("file-list", _COLUMNS)
-        super().__init__("What is stored", table, glyphs, above=self._counted, keys=_KEYS)
+        super().__init__("Files to store", table, glyphs, above=self._counted, keys=_KEYS)
         self._files = {file.path: file for file in files}
         self._left_out = set(left_out)
 
@@ -67,8 +67,8 @@ class FileListDialog(ListDialog[frozenset[str]]):
 
     def _count(self) -> None:
         kept = [file for path, file in self._files.items() if path not in self._left_out]
-        said = f"{len(kept)} of {fmt.plural(len(self._files), 'file')}, {fmt.size(sum(f.size_bytes for f in kept))}"
-        self._counted.set_lines([cell(said, "strong")])
+        text = f"{len(kept)} of {fmt.plural(len(self._files), 'file')}, {fmt.size(sum(f.size_bytes for f in kept))}"
+        self._counted.set_lines([cell(text, "strong")])
 
     def _cells(self, path: str) -> Row:
         file, out = self._files[path], path in self._left_out
@@ -76,14 +76,14 @@ class FileListDialog(ListDialog[frozenset[str]]):
             "mark": cell(self.glyphs.down if out else self.glyphs.done, "warn" if out else "good"),
             "name": cell(fmt.printable(file.name), "dim" if out else ""),
             "size": cell(fmt.size(file.size_bytes), "dim"),
-            "what": cell("left out" if out else "", "dim"),
+            "what": cell("excluded" if out else "", "dim"),
         }
 
     def choose(self, row: str) -> None:
         self.dismiss(frozenset(self._left_out))
 
     def action_turn(self) -> None:
-        """Leave out the file under the cursor, or take it in again, and go to the next."""
+        """Toggle whether the file under the cursor is excluded, and move to the next file."""
         if path := self.table.cursor_id:
             self._left_out ^= {path}
             self.table.action_move(1)
@@ -91,26 +91,29 @@ class FileListDialog(ListDialog[frozenset[str]]):
             self._count()
 
     def action_turn_all(self) -> None:
-        """Exchange the files that are left out with all others."""
+        """Invert the selection: exclude all included files, and include all excluded ones."""
         self._left_out = set(self._files) - self._left_out
         self.table.refresh_rows()
         self._count()
 
 
-LOOK_AGAIN_S = 0.25  # the dialog follows changes of the free space
-MANY, REST_S = 1000, 0.15  # with more files, the plan is made beside the screen, once the typing rests
-LOW_HEIGHT = 30  # below this height, lists are shorter, so that the effect and the keys stay visible
-FILES_SHOWN, SKIPPED_SHOWN = (6, 3), (3, 1)  # with enough height, and below it
-ScanPaths = Callable[[Sequence[str], Excluded], Awaitable[Scan | str]]  # a text says why they could not be read
+POLL_S = 0.25  # interval at which the dialog checks whether the free space has changed
+# With more than MANY files, the plan is computed in a thread, once the user has stopped typing for DEBOUNCE_S.
+MANY, DEBOUNCE_S = 1000, 0.15
+LOW_HEIGHT = 30  # on a screen with fewer lines, the lists are shortened so that the summary and buttons stay visible
+FILES_SHOWN, SKIPPED_SHOWN = (6, 3), (3, 1)  # at normal height, and below LOW_HEIGHT
+ScanPaths = Callable[[Sequence[str], Excluded], Awaitable[Scan | str]]  # returns the scan or an error message
 DroppedPaths = Callable[[str], Awaitable[Sequence[str]]]
 
 
 class StoreDialog(Dialog[StoreRequested]):
-    """Returns the plan. ctrl+o browses for files, ctrl+l edits the list, ctrl+t decides about existing keys, ctrl+x is
-    for patterns of names that are left out.
+    """A dialog that prepares an upload and returns the request with its plan.
 
-    `room` gives the number of copies for a key and the free bytes, -1 if not known. `practice` makes a folder to store
-    if no path is typed.
+    ctrl+o browses for files, ctrl+l edits the file list, ctrl+t chooses what happens to existing keys, and ctrl+x edits
+    the exclude patterns.
+
+    `free_space(key)` returns the target number of copies for a key and the free bytes (-1 if unknown). `practice`, if
+    given, creates a directory of sample files to upload when the user types no path.
     """
 
     heading = "Store"
@@ -138,20 +141,20 @@ class StoreDialog(Dialog[StoreRequested]):
     ) -> None:
         super().__init__(glyphs)
         self._practice = practice
-        self._named: dict[str, str] = {}  # words for paths that tell the user nothing
+        self._labels: dict[str, str] = {}  # labels to show instead of paths that mean nothing to the user
         self._paths = tuple(paths)
-        self._excluded = self._scanned = excluded  # as wanted, and as it was for the scan on screen
+        self._excluded = self._scanned = excluded  # the current excludes, and those used for the scan on screen
         self._scan_paths = scan
         self._dropped, self._list_folder = dropped, list_folder
         self._existing = existing
-        self._room = room
-        self._room_shown = room(folder)
+        self._free_space = room
+        self._space_shown = room(folder)
         self._conflict = Conflict.SAME
         self._left_out: frozenset[str] = frozenset()
-        self._made: Plan | None = None  # the plan on screen
+        self._shown_plan: Plan | None = None  # the plan on screen
         self._scan: Scan | None = None
         self._scanning = False
-        self._trouble = ""
+        self._error = ""
         self._choices: tuple[str, ...] = ()
         self._path = PathInput(list_folder, id="path")
         self._key = PathInput(self._key_folders, value=folder, id="key")
@@ -170,32 +173,32 @@ class StoreDialog(Dialog[StoreRequested]):
     def on_mount(self) -> None:
         self._key_row.display = False
         self._patterns_row.display = False
-        self.set_interval(LOOK_AGAIN_S, self._follow)
+        self.set_interval(POLL_S, self._poll_free_space)
         if self._paths:
             self.add_paths(())
         else:
             self._path.focus()
             self._draw()
 
-    # -- what happens to it
+    # -- input
 
     def add_paths(self, paths: Sequence[str]) -> None:
-        """Add paths that were dropped."""
+        """Add dropped or chosen `paths` to the upload, and scan all its paths again."""
         self._paths = tuple(dict.fromkeys((*self._paths, *paths)))
         self._scanning = True
-        self._trouble = ""
+        self._error = ""
         self._draw()
         self.run_worker(self._read(self._paths), group="scan", exclusive=True, exit_on_error=False)
 
     def action_browse(self) -> None:
-        """Browse for files and add them."""
+        """Open the file browser, and add the files that the user picks to the upload."""
         _, folder, _ = split_path(self._path.value.strip())
         start = folder if "/" in self._path.value else str(Path(user_home()).absolute())
         dialog = BrowseDialog(start, list_folder=self._list_folder, glyphs=self.glyphs)
         self.app.push_screen(dialog, lambda paths: self.add_paths(paths) if paths else None)
 
     def action_edit_list(self) -> None:
-        """Choose which files are left out."""
+        """Open the file list, where the user can exclude individual files."""
         if self._scan is None or self._scanning or len(self._scan.files) < 2:
             return
         dialog = FileListDialog(self._scan.files, self._left_out, self.glyphs)
@@ -207,14 +210,14 @@ class StoreDialog(Dialog[StoreRequested]):
             self._draw()
 
     def action_conflict(self) -> None:
-        """Change what happens to keys that exist."""
-        if self._made is not None and self._made.existing:
+        """Switch to the next choice for keys that already exist: skip if unchanged, new version, or rename."""
+        if self._shown_plan is not None and self._shown_plan.existing:
             choices = tuple(Conflict)
             self._conflict = choices[(choices.index(self._conflict) + 1) % len(choices)]
             self._draw()
 
     def action_exclude(self) -> None:
-        """Go to the field for patterns, or back."""
+        """Move the focus to the field for exclude patterns or, if it has the focus, apply the patterns."""
         if self._scan is None or self._scan.single:
             return
         self._patterns_row.display = True
@@ -225,19 +228,19 @@ class StoreDialog(Dialog[StoreRequested]):
             self._draw()
 
     def action_caches(self) -> None:
-        """Leave out caches, or store them."""
+        """Toggle whether cache directories are excluded from the upload."""
         if self._patterns_row.display:
             self._exclude(self._excluded._replace(caches=not self._excluded.caches))
 
     def _exclude(self, excluded: Excluded) -> None:
-        """Read the folders again if something else is left out now."""
+        """Apply the exclude rules `excluded`, and scan the directories again if the rules have changed."""
         self._key.focus()
         if excluded != self._excluded:
             self._excluded = excluded
             self.add_paths(())
 
     async def _key_folders(self, folder: str) -> Sequence[str]:
-        """Completions of a key: the folders of existing keys."""
+        """Return the subfolders of `folder` in the cluster, as completions for the key field."""
         return key_folders("" if folder == "." else folder.lstrip("/"), self._existing)
 
     async def _read(self, paths: Sequence[str]) -> None:
@@ -245,7 +248,7 @@ class StoreDialog(Dialog[StoreRequested]):
         found = await self._scan_paths(paths, excluded)
         self._scanning = False
         if isinstance(found, str):
-            self._trouble, self._paths = found, self._scan.roots if self._scan is not None else ()
+            self._error, self._paths = found, self._scan.roots if self._scan is not None else ()
             self._draw()
             return
         self._scanned = excluded
@@ -253,7 +256,7 @@ class StoreDialog(Dialog[StoreRequested]):
             self._scan = found
         elif not found.files:
             why = found.skipped[0].why if found.skipped else "it is empty"
-            self._trouble, self._paths = f"{paths[0]}: {why}", ()
+            self._error, self._paths = f"{paths[0]}: {why}", ()
         else:
             before = self._key.value
             typed = before != (suggestion(self._scan) if self._scan is not None else "")
@@ -278,14 +281,14 @@ class StoreDialog(Dialog[StoreRequested]):
         event.stop()
         self._choices = ()
         if event.input is self._path:
-            self._trouble = ""  # it was about another path
+            self._error = ""  # the error was about the previous path
         if self._scan is None or len(self._scan.files) <= MANY:
             self._draw()
         else:
             self.run_worker(self._draw_later, group="plan", exclusive=True, exit_on_error=False)  # type: ignore[arg-type]
 
     async def _draw_later(self) -> None:
-        await asyncio.sleep(REST_S)
+        await asyncio.sleep(DEBOUNCE_S)
         self._show(await asyncio.to_thread(self._plan))
 
     def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
@@ -310,33 +313,33 @@ class StoreDialog(Dialog[StoreRequested]):
                 path = expand(typed)
                 self.add_paths((path.rstrip("/") or "/",))
             elif self._practice is not None and not self._scanning:
-                self._scanning = True  # a second enter must not begin again
+                self._scanning = True  # so that a second enter does not start this again
                 self._draw()
-                self.run_worker(self._take_practice(self._practice), group="practice", exit_on_error=False)
+                self.run_worker(self._add_samples(self._practice), group="practice", exit_on_error=False)
             return
         made = self._plan()
         if made is not None and not made.problem and not self._scanning:
             origin = self._paths[0] if len(self._paths) == 1 else ""
             self.dismiss(StoreRequested(made, origin, self._key.value, self._excluded))
 
-    async def _take_practice(self, make: Callable[[], Path]) -> None:
+    async def _add_samples(self, make: Callable[[], Path]) -> None:
         try:
             made = str(await asyncio.to_thread(make))
-            self._named = {made: "pictures made for practice"}
+            self._labels = {made: "generated practice pictures"}
             self.add_paths((made,))
         except OSError as error:
-            self._scanning, self._trouble = False, f"No practice pictures: {error.strerror or error}"
+            self._scanning, self._error = False, f"Cannot create the practice pictures: {error.strerror or error}"
             self._draw()
 
     # -- drawing
 
-    def _follow(self) -> None:
-        """Draw the same plan again if the free space has changed."""
-        if self._made is not None and self._room_for(self._made) != self._room_shown:
-            self._show(self._made)
+    def _poll_free_space(self) -> None:
+        """Redraw the current plan if the free space or the number of copies has changed."""
+        if self._shown_plan is not None and self._space_for(self._shown_plan) != self._space_shown:
+            self._show(self._shown_plan)
 
-    def _room_for(self, made: Plan) -> tuple[int, int]:
-        return self._room(made.files[0].key if made.files else "")
+    def _space_for(self, made: Plan) -> tuple[int, int]:
+        return self._free_space(made.files[0].key if made.files else "")
 
     def _plan(self) -> Plan | None:
         if self._scan is None:
@@ -348,10 +351,10 @@ class StoreDialog(Dialog[StoreRequested]):
             conflict=self._conflict,
             left_out=self._left_out,
         )
-        return replace(made, problem=self._trouble) if self._excluded != self._scanned else made
+        return replace(made, problem=self._error) if self._excluded != self._scanned else made
 
     def _draw(self) -> None:
-        self.app.workers.cancel_group(self, "plan")  # it began with an older choice
+        self.app.workers.cancel_group(self, "plan")  # a plan still being computed is based on older input
         self._show(None if self._scanning else self._plan())
 
     def _show(self, made: Plan | None) -> None:
@@ -359,9 +362,9 @@ class StoreDialog(Dialog[StoreRequested]):
             self._about.set_lines([(), cell("reading ...", "accent")])
             self._below.set_lines([(), self.buttons([("esc", "Cancel")])])
             return
-        self._made = made
+        self._shown_plan = made
         if made is None:
-            self._draw_question()
+            self._draw_path_prompt()
             return
         self._about.set_lines(self._files(made))
         enter = [] if made.problem else [("enter", "Store")]
@@ -374,16 +377,18 @@ class StoreDialog(Dialog[StoreRequested]):
         buttons = self.buttons([*enter, *tab, *edit, *except_, ("esc", "Cancel")])
         self._below.set_lines([*choices, *self._effect(made), (), buttons])
 
-    def _draw_question(self) -> None:
-        said: list[Cell] = [()]
-        if self._trouble:
-            said.append(cell(fmt.clip_middle(fmt.printable(self._trouble), 68, self.glyphs.ellipsis), "warn"))
+    def _draw_path_prompt(self) -> None:
+        lines: list[Cell] = [()]
+        if self._error:
+            lines.append(cell(fmt.clip_middle(fmt.printable(self._error), 68, self.glyphs.ellipsis), "warn"))
         elif self._choices:
-            said += choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)
+            lines += choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)
         else:
-            said.append(cell("A file or a folder. Dropping it on the window does the same.", "dim"))
-            said += [cell("Enter alone takes practice pictures.", "accent")] if self._practice is not None else []
-        self._about.set_lines(said)
+            lines.append(cell("Type the path of a file or directory, or drop it on the window.", "dim"))
+            lines += (
+                [cell("Or just press enter to use practice pictures.", "accent")] if self._practice is not None else []
+            )
+        self._about.set_lines(lines)
         self._below.set_lines(
             [(), self.buttons([("enter", "Next"), ("tab", "complete"), ("ctrl+o", "Browse"), ("esc", "Cancel")])]
         )
@@ -391,8 +396,8 @@ class StoreDialog(Dialog[StoreRequested]):
     def _files(self, made: Plan) -> list[Cell]:
         low = self.app.size.height < LOW_HEIGHT
         files_shown, skipped_shown = FILES_SHOWN[low], SKIPPED_SHOWN[low]
-        one = self._named.get(self._paths[0]) or fmt.tilde(self._paths[0])
-        origin = one if len(self._paths) == 1 else f"{len(self._paths)} places"
+        one = self._labels.get(self._paths[0]) or fmt.tilde(self._paths[0])
+        origin = one if len(self._paths) == 1 else f"{len(self._paths)} paths"
         lines: list[Cell] = [(("from    ", "dim"), (self._short(origin, 60), "")), ()]
         listed = [(file.path.rpartition("/")[2], file.size_bytes) for file in made.files[:files_shown]]
         if rest := made.files[files_shown:]:
@@ -405,7 +410,7 @@ class StoreDialog(Dialog[StoreRequested]):
             why = fmt.clip(fmt.printable(f"skipped: {left.why}"), 64 - cell_len(name), self.glyphs.ellipsis)
             lines.append(((f"  {self.glyphs.down} ", "warn"), (f"{name}  {why}", "warn")))
         if self._left_out:
-            lines.append(cell(f"    {fmt.plural(len(self._left_out), 'file')} left out", "dim"))
+            lines.append(cell(f"    {fmt.plural(len(self._left_out), 'file')} excluded", "dim"))
         if len(made.skipped) > skipped_shown:
             lines.append(cell(f"    and {len(made.skipped) - skipped_shown} more skipped", "warn"))
         return [*lines, ()]
@@ -417,8 +422,8 @@ class StoreDialog(Dialog[StoreRequested]):
             first = self._short(made.files[0].key, 52)
             more = f" and {len(made.files) - 1} more" if many else ""
             lines.append((("keys    ", "dim"), (first, "strong"), (more, "dim")))
-        self._room_shown = self._room_for(made)
-        lines += room_lines(made, *self._room_shown, self.glyphs)
+        self._space_shown = self._space_for(made)
+        lines += room_lines(made, *self._space_shown, self.glyphs)
         if self._patterns_row.display:
             lines.append((("        ", ""), *chosen("ctrl+g", _CACHES, int(self._excluded.caches))))
         if made.existing:

@@ -1,8 +1,8 @@
-"""Storing and retrieving files. Every transfer ends in an event, whatever happens.
+"""Run the dashboard's uploads and downloads. Every transfer ends with an event, whatever its outcome.
 
-The number of files moving at the same time is limited for all transfers together; the priority decides which is next. A
-failed file does not stop the others, but an error that concerns all of them (no majority, no space) does. A retry only
-sends the files that are missing.
+The number of files in flight is limited across all transfers, and the transfers' priorities decide which file starts
+next. A failed file does not stop the others, but an error that affects all of them (no majority, no free space) does. A
+retry sends only the missing files.
 """
 
 from __future__ import annotations
@@ -32,59 +32,62 @@ R = TypeVar("R")
 
 
 class PauseGate:
-    """Pauses a transfer by cancelling its files, and starts them again on `resume`.
+    """Pauses a transfer by cancelling its running task, and restarts the task on `resume`.
 
-    A node accepts whatever a client sends, so a file cannot be held in the middle. Cancelling costs little: chunks that
-    arrived are not sent again, and a partly retrieved file is continued.
+    A node accepts whatever a client sends, so a file cannot be suspended halfway. Cancelling is cheap: chunks that have
+    arrived are not sent again, and a partial download is resumed.
     """
 
     def __init__(self) -> None:
         self._open = asyncio.Event()
         self._open.set()
-        self._inside: set[asyncio.Task[Any]] = set()
-        self._broken_off: set[asyncio.Task[Any]] = set()  # cancelled by `pause`, and not ended yet
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._interrupted: set[asyncio.Task[Any]] = set()  # cancelled by `pause`, and not ended yet
 
     @property
     def paused(self) -> bool:
         return not self._open.is_set()
 
     def pause(self) -> None:
-        """Cancel what is running, and start nothing new."""
+        """Cancel the running tasks, and start no new ones until `resume` is called."""
         self._open.clear()
-        for task in self._inside:
+        for task in self._tasks:
             task.cancel()
-            self._broken_off.add(task)
+            self._interrupted.add(task)
 
     def resume(self) -> None:
-        """Start again what was cancelled."""
+        """Let the tasks that `pause` cancelled start again."""
         self._open.set()
 
     async def run_unpaused(self, act: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Run `act` again until it completes without a pause. Raises its errors, and ends if cancelled from outside."""
+        """Run `act` and return its result. If a pause interrupts it, run it again after the resume.
+
+        Exceptions from `act` propagate, and so does cancellation of the calling task.
+        """
         own = asyncio.current_task()
         assert own is not None
         while True:
             await self._open.wait()
             task = asyncio.create_task(act())
-            self._inside.add(task)
+            self._tasks.add(task)
             try:
                 return await task
             except asyncio.CancelledError:
-                if own.cancelling() or task not in self._broken_off:  # cancelled by `pause`, perhaps resumed since
+                if own.cancelling() or task not in self._interrupted:  # not cancelled by `pause`
                     raise
             finally:
-                self._inside.discard(task)
-                self._broken_off.discard(task)
+                self._tasks.discard(task)
+                self._interrupted.discard(task)
 
 
 Rank = Callable[[], int]
 
 
 class PrioritySlots:
-    """A semaphore whose free slots go to the highest priority, then to the longest wait.
+    """A semaphore that gives each free slot to the waiter with the highest priority, or among equals to the oldest.
 
-    Priorities are compared when a slot becomes free. A transfer that is moved forward while it waits therefore gets the
-    next slot. Running files keep theirs.
+    Priorities are compared when a slot becomes free, so raising the priority of a waiting transfer takes effect for the
+    next slot. Running files keep their slots.
     """
 
     def __init__(self, at_once: int) -> None:
@@ -93,89 +96,96 @@ class PrioritySlots:
 
     @asynccontextmanager
     async def turn(self, rank: Rank) -> AsyncIterator[None]:
-        """Wait for a slot and hold it inside the block. A wait that is cancelled takes none."""
+        """Wait for a slot and hold it for the duration of the block. A cancelled waiter consumes no slot.
+
+        `rank` returns the caller's current priority.
+        """
         mine = asyncio.Event()
         self._waiting[mine] = rank
-        self._call_next()
+        self._grant_next()
         try:
             await mine.wait()
             yield
         finally:
-            if self._waiting.pop(mine, None) is None:  # it was called, so it has a slot
+            if self._waiting.pop(mine, None) is None:  # no longer waiting, so it was granted a slot
                 self._free += 1
-                self._call_next()
+                self._grant_next()
 
-    def _call_next(self) -> None:
+    def _grant_next(self) -> None:
         if self._free and self._waiting:
-            first = max(self._waiting, key=lambda waiting: self._waiting[waiting]())  # the first of equal ones
+            # `max` picks the oldest among equals
+            first = max(self._waiting, key=lambda waiting: self._waiting[waiting]())
             del self._waiting[first]
             self._free -= 1
             first.set()
 
 
-REST_S = 0.6  # before each practice picture, so that there is time to kill a node
-FILES_AT_ONCE = 4  # of all transfers together; more only makes each one slower
-SMALL_AT_ONCE = 32  # small files wait for disks and majorities, not for bandwidth, and share those waits
+REST_S = 0.6  # delay before each sample image, so that the user has time to kill a node during the upload
+FILES_AT_ONCE = 4  # concurrent large files across all transfers; more would only slow each one down
+SMALL_AT_ONCE = 32  # small files are limited by disk and consensus latency, not bandwidth, and overlap well
 SMALL_BYTES = 1 << 20
-FAILURES_NOTED_MAX = 20  # lines in the log for the failures of one transfer
+FAILURES_NOTED_MAX = 20  # the most failed files to log per transfer
 
 
 class OwnTransfers:
-    """The transfers of this dashboard to and from one cluster."""
+    """Runs and controls the uploads and downloads that this dashboard has started for one cluster."""
 
     def __init__(self, bridge: Bridge) -> None:
         self.bridge = bridge
         self._serial = 0
-        self.in_browser = False  # retrieved files are sent to it, so their paths here tell nothing
+        self.in_browser = False  # downloads are sent on to a browser, so their local paths are not shown
         self._large = PrioritySlots(FILES_AT_ONCE)
         self._small = PrioritySlots(SMALL_AT_ONCE)
         self._running: dict[str, asyncio.Task[None]] = {}
         self._gates: dict[str, PauseGate] = {}
-        self._priorities: dict[str, int] = {}  # of unfinished transfers; missing: 0
-        self._again: dict[str, StoreRequested | RetrieveRequested] = {}
+        self._priorities: dict[str, int] = {}  # of unfinished transfers; the default is 0
+        self._retries: dict[str, StoreRequested | RetrieveRequested] = {}
 
     @property
     def carrying(self) -> int:
-        """How many transfers of this dashboard are unfinished, including those not in the picture yet."""
+        """The number of this dashboard's unfinished transfers, including those not yet in the view model."""
         return len(self._running)
 
     async def finished(self) -> None:
-        """Returns when no transfer of this dashboard is under way."""
+        """Wait until all transfers of this dashboard have ended."""
         while self._running:
             await asyncio.wait(self._running.values())
 
-    # -- looking at this machine
+    # -- local files
 
     async def open_file(self, path: str) -> None:
-        """Open a file with the system's program, and report the result."""
+        """Open a local file in its default application, and report the result."""
         shown = fmt.tilde(path)
         again = "Open retrieved files in Transfers (5), with enter."
-        with self.bridge.doing(f"{open_with.program()} {fmt.in_a_shell(shown)}", "Not opened", again) as doing:
+        with self.bridge.doing(f"{open_with.program()} {fmt.in_a_shell(shown)}", "Not opened", again) as action:
             await open_with.open_file(path)
-            doing.said, doing.outcome = f"Opened {shown}", "opened"
+            action.said, action.outcome = f"Opened {shown}", "opened"
 
     async def dropped_paths(self, text: str) -> Sequence[str]:
-        """The existing paths in a text that was dropped or pasted."""
+        """Return the existing paths that a dropped or pasted text names. On a disk error, log it and return ()."""
         try:
             return await scan.dropped_paths(text)
         except SourceError as error:
             self.bridge.note(Level.ERROR, str(error))
             return ()
 
-    # -- what is under way
+    # -- controlling running transfers
 
-    def _turn(self, name: str, size_bytes: int) -> AbstractAsyncContextManager[None]:
-        """A slot for a file of this size, with the priority of the transfer `name`."""
-        turns = self._small if size_bytes < SMALL_BYTES else self._large
-        return turns.turn(lambda: self._priorities.get(name, 0))
+    def _slot(self, name: str, size_bytes: int) -> AbstractAsyncContextManager[None]:
+        """Return a context manager that holds a slot for a file of this size, at the priority of transfer `name`."""
+        slots = self._small if size_bytes < SMALL_BYTES else self._large
+        return slots.turn(lambda: self._priorities.get(name, 0))
 
     def cancel(self, name: str) -> bool:
-        """Cancel a transfer of this dashboard; False if it is over or not ours."""
+        """Cancel the transfer `name`. Returns False if it has ended or was not started by this dashboard."""
         task = self._running.get(name)
         return task is not None and task.cancel()
 
     def hold(self, name: str) -> bool | None:
-        """Pause a transfer, or continue it. True if it is paused afterwards, None if it is over or not ours."""
+        """Pause the transfer `name`, or resume it if it is paused. Return whether it is now paused.
+
+        Returns None if it has ended or was not started by this dashboard.
+        """
         gate = self._gates.get(name)
         if gate is None:
             return None
@@ -187,9 +197,10 @@ class OwnTransfers:
         return gate.paused
 
     def prioritise(self, name: str, step: int) -> int | None:
-        """Change the priority of a transfer. Returns the new one, or None if the transfer is over or not ours.
+        """Change the priority of the transfer `name` by `step`, and return the new priority.
 
-        The priority decides which file starts next. Files that are moving continue.
+        The priority decides which file starts next; running files continue. Returns None if the transfer has ended or
+        was not started by this dashboard.
         """
         if name not in self._running:
             return None
@@ -199,13 +210,18 @@ class OwnTransfers:
         return priority
 
     def again(self, name: str) -> StoreRequested | RetrieveRequested | None:
-        """The rest of a transfer that failed or was cancelled. It can be taken once."""
-        return self._again.pop(name, None)
+        """Remove and return the request that retries the failed or cancelled transfer `name`, or None if there is
+        none.
+        """
+        return self._retries.pop(name, None)
 
-    # -- wishes
+    # -- uploads and downloads
 
     async def store(self, request: StoreRequested, made: dict[str, int] | None = None) -> bool:
-        """Store all files of the plan. True if all of them were stored. `made`: gets the new versions by key."""
+        """Upload all files of the request's plan, and return whether all of them were stored.
+
+        If `made` is given, it is filled with the new version number of each key.
+        """
         plan, name, alone = request.plan, self.new_id(), asyncio.Lock()
         keys = frozenset(file.key for file in plan.files)
         origin, many = fmt.tilde(request.origin), len(plan.files)
@@ -215,55 +231,59 @@ class OwnTransfers:
 
         @asynccontextmanager
         async def turn(size_bytes: int) -> AsyncIterator[None]:
-            async with self._turn(name, size_bytes):
-                tally.moved(0)  # it no longer waits
+            async with self._slot(name, size_bytes):
+                tracker.moved(0)  # marks the transfer as active instead of queued
                 if request.slowly:
                     async with alone:
                         await self.bridge.clock.sleep(REST_S)
                 yield
 
         names = node_names(self.bridge.view)
-        tally = StoreTally(plan.files, plan.folders, self._told(name), turn, names, compare=plan.compare)
+        tracker = StoreTally(plan.files, plan.folders, self._progress_callback(name), turn, names, compare=plan.compare)
         if made is not None:
-            tally.made = made
-        with self.bridge.doing(store_line(request), plan.name, store_again(request)) as doing:
-            trouble = ""  # why the files that are left were not tried
+            tracker.made = made
+        with self.bridge.doing(store_line(request), plan.name, store_again(request)) as action:
+            fatal_error = ""  # an error that stopped all remaining files
             try:
                 with self.under_way(name) as gate:
-                    await gate.run_unpaused(lambda: self.bridge.source.ask(tally.carry, wait_s=None))
+                    await gate.run_unpaused(lambda: self.bridge.source.ask(tracker.carry, wait_s=None))
             except SourceError as error:
-                trouble = advised(error.__cause__, str(error), STORE)
+                fatal_error = advised(error.__cause__, str(error), STORE)
             except asyncio.CancelledError:
-                stored = f"{tally.files_done} of {many} files were stored" if many > 1 else "nothing was stored"
+                stored = f"{tracker.files_done} of {many} files were stored" if many > 1 else "nothing was stored"
                 self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, stored))
                 raise
             finally:
-                if left := tally.left():
-                    self._again[name] = replace(request, plan=plan.only(left))
-            tally.end()
-            for key, why in list(tally.failures.items())[:FAILURES_NOTED_MAX]:
+                if left := tracker.left():
+                    self._retries[name] = replace(request, plan=plan.only(left))
+            tracker.end()
+            for key, why in list(tracker.failures.items())[:FAILURES_NOTED_MAX]:
                 self.bridge.note(Level.ERROR, f"{key} was not stored: {why}")
             if left:
-                first = trouble or next(iter(tally.failures.values()))
-                doing.outcome = first if many == 1 else f"{len(left)} of {many} files were not stored: {first}"
-                doing.failed = True
-                if trouble or len(left) > 1:
-                    self.bridge.note(Level.ERROR, f"{plan.name}: {doing.outcome}")
-                self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, doing.outcome))
+                first = fatal_error or next(iter(tracker.failures.values()))
+                action.outcome = first if many == 1 else f"{len(left)} of {many} files were not stored: {first}"
+                action.failed = True
+                if fatal_error or len(left) > 1:
+                    self.bridge.note(Level.ERROR, f"{plan.name}: {action.outcome}")
+                self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, action.outcome))
             else:
                 self.bridge.receive(events.TransferEnded(name, TransferState.DONE))
                 files = f" ({fmt.plural(many, 'file')})" if many > 1 else ""
-                same = f"; {fmt.count(len(tally.same))} had the same content already" if tally.same else ""
-                doing.said, doing.outcome = f"Stored {plan.name}{files}{same}", fmt.plural(many, "file")
+                same = f"; {fmt.count(len(tracker.same))} already had the same content" if tracker.same else ""
+                action.said, action.outcome = f"Stored {plan.name}{files}{same}", fmt.plural(many, "file")
         return not left
 
-    def _told(self, name: str) -> Tell:
+    def _progress_callback(self, name: str) -> Tell:
         return lambda *through: self.bridge.receive(events.TransferAdvanced(name, *through))
 
     async def retrieve(self, request: RetrieveRequested) -> str:
-        """Write a version of a key, or a folder, to the chosen place. Returns the path; empty: nothing was written."""
-        trouble = f"{request.key} {'is not complete' if request.is_folder else 'was not retrieved'}"
-        with self.bridge.doing(retrieve_line(request), trouble, retrieve_again(request)) as doing:
+        """Download a version of a key, or a folder, and return its local path.
+
+        If the download is skipped because the file exists, return that file's path. If it fails, report the error and
+        return "".
+        """
+        error_prefix = f"{request.key} {'is not complete' if request.is_folder else 'was not retrieved'}"
+        with self.bridge.doing(retrieve_line(request), error_prefix, retrieve_again(request)) as action:
             place, leaf = local_fs.local_names(request.place, request.base, request.leaf)
             path = await local_fs.target_for(place, leaf, request.if_exists, folder=request.is_folder)
             may_replace = request.if_exists is IfExists.REPLACE and not request.is_folder
@@ -277,24 +297,24 @@ class OwnTransfers:
                 with self.under_way(name) as gate:
                     written = await gate.run_unpaused(lambda: self._write(name, request, path))
             except asyncio.CancelledError:
-                self._again[name] = _rest_of(request, path)
-                kept = "what arrived is kept" if request.is_folder else "nothing was written"
+                self._retries[name] = _resume_request(request, path)
+                kept = "downloaded files are kept" if request.is_folder else "nothing was written"
                 self.bridge.receive(events.TransferEnded(name, TransferState.CANCELLED, kept))
                 raise
             except SourceError as error:
-                self._again[name] = _rest_of(request, path)
+                self._retries[name] = _resume_request(request, path)
                 why = advised(error.__cause__, str(error), RETRIEVE)
                 self.bridge.receive(events.TransferEnded(name, TransferState.FAILED, why))
                 raise SourceError(why) from error
             if not written:
                 self.bridge.receive(events.TransferEnded(name, TransferState.SKIPPED, f"{shown} exists", shown, path))
-                doing.said, doing.outcome = f"Skipped {request.key}: {shown} exists", "skipped"
+                action.said, action.outcome = f"Skipped {request.key}: {shown} exists", "skipped"
                 return path
-            doing.outcome = shown = self._shown(written)
+            action.outcome = shown = self._shown(written)
             self.bridge.receive(events.TransferEnded(name, TransferState.DONE, place=shown, path=written))
-            doing.said = f"Retrieved {request.key} to {shown}" + (", replacing what was there" if replaces else "")
+            action.said = f"Retrieved {request.key} to {shown}" + (", replacing the existing file" if replaces else "")
             if self.in_browser:
-                doing.said = f"Your browser downloads {request.key}"
+                action.said = f"Your browser is downloading {request.key}"
             return written
         return ""
 
@@ -302,30 +322,30 @@ class OwnTransfers:
         return "your browser" if self.in_browser else fmt.tilde(path)
 
     async def _write(self, name: str, request: RetrieveRequested, path: str) -> str:
-        tell = self._told(name)
-        async with self._turn(name, request.size_bytes):
-            tell(0, 0, 0)
+        report = self._progress_callback(name)
+        async with self._slot(name, request.size_bytes):
+            report(0, 0, 0)
             if request.is_folder:
-                return await self._write_folder(request, path, tell)
-            if_exists, progress = request.if_exists, lambda moved: tell(moved, 0, 0)
+                return await self._write_folder(request, path, report)
+            if_exists, progress = request.if_exists, lambda moved: report(moved, 0, 0)
             done = await self.bridge.source.ask(
                 lambda client: client.retrieve_path(
                     request.key, path, version=request.version, progress=progress, if_exists=if_exists
                 ),
                 wait_s=None,
             )
-            written = str(done.path) if if_exists is IfExists.NUMBER else path  # not the target of a link
+            written = str(done.path) if if_exists is IfExists.NUMBER else path  # `done.path` has symlinks resolved
             return "" if done.skipped else written
 
-    async def _write_folder(self, request: RetrieveRequested, path: str, tell: Tell) -> str:
-        tally = FolderTally(request, path, tell, node_names(self.bridge.view))
-        await self.bridge.source.ask(tally.carry, wait_s=None)
-        failed = tally.failures
+    async def _write_folder(self, request: RetrieveRequested, path: str, report: Tell) -> str:
+        tracker = FolderTally(request, path, report, node_names(self.bridge.view))
+        await self.bridge.source.ask(tracker.carry, wait_s=None)
+        failed = tracker.failures
         for key, why in failed[:FAILURES_NOTED_MAX]:
             self.bridge.note(Level.ERROR, f"{key} was not retrieved: {why}")
         if failed:
-            every = fmt.plural(tally.files + len(failed), "file")
-            raise SourceError(f"{tally.files} of {every} were retrieved. {failed[0][0]}: {failed[0][1]}")
+            every = fmt.plural(tracker.files + len(failed), "file")
+            raise SourceError(f"{tracker.files} of {every} were retrieved. {failed[0][0]}: {failed[0][1]}")
         return path
 
     @contextmanager
@@ -346,7 +366,7 @@ class OwnTransfers:
 
 
 def store_line(request: StoreRequested) -> str:
-    """The same store as a command."""
+    """Return the `dfs-core store` command line that is equivalent to `request`, for the activity log."""
     files, path = request.plan.files, fmt.in_a_shell(fmt.tilde(request.origin))
     if len(files) == 1 and files[0].path == request.origin:
         return f"dfs-core store {path} --key {shell_word(files[0].key)}"
@@ -357,9 +377,12 @@ def store_line(request: StoreRequested) -> str:
 
 
 def store_again(request: StoreRequested) -> str:
-    """The dashboard's command that opens the dialog with the same paths, and proposes the folder of the key."""
+    """Return the dashboard command that reopens the upload dialog with the same path and destination folder.
+
+    If the upload came from several paths, return instructions for the user instead.
+    """
     if not request.origin:
-        return "It came from several places: drop them again, or press s."
+        return "To repeat this upload of several paths, drop them again or press s."
     file = request.plan.files[0]
     folder = file.key.rpartition("/")[0] if file.path == request.origin else request.folder.strip("/")
     options = [word for pattern in request.excluded.patterns for word in ("--exclude", pattern)]
@@ -368,16 +391,23 @@ def store_again(request: StoreRequested) -> str:
 
 
 def retrieve_again(request: RetrieveRequested) -> str:
-    """The dashboard's command for the same retrieve. If it replaces a file, the dialog asks, and says so."""
+    """Return the dashboard command that repeats a download, or instructions if it was of an older version.
+
+    For a folder, or a download that overwrites a file, the command omits the destination, so that the dialog asks for
+    it.
+    """
     if request.version:
-        return "It was an older version: h on its key in Keys (4), then r."
+        return "To retrieve this older version again, press h on its key in Keys (4), then r."
     place = f" --if-exists {request.if_exists} to {shell_word(request.place)}"
     asks = request.is_folder or request.if_exists is IfExists.REPLACE
     return f":retrieve {shell_word(request.key)}{'' if asks else place}"
 
 
-def _rest_of(request: RetrieveRequested, path: str) -> RetrieveRequested:
-    """The request that continues this one. A folder goes on where it is, instead of getting another number."""
+def _resume_request(request: RetrieveRequested, path: str) -> RetrieveRequested:
+    """Return the request that resumes an interrupted download to `path`.
+
+    A folder continues in the same directory, instead of in a new one with a number appended to its name.
+    """
     if not request.is_folder:
         return request
     folder, _, name = path.rpartition("/")
@@ -386,7 +416,7 @@ def _rest_of(request: RetrieveRequested, path: str) -> RetrieveRequested:
 
 
 def retrieve_line(request: RetrieveRequested) -> str:
-    """The same retrieve as a command."""
+    """Return the `dfs-core retrieve` command line that is equivalent to `request`, for the activity log."""
     if request.is_folder:
         place = request.place + (request.leaf if request.place.endswith("/") else "")
         choices = {IfExists.SKIP: " --if-exists skip", IfExists.REPLACE: " --if-exists replace"}

@@ -1,8 +1,9 @@
-"""Private folders: for files that are sent to or from a browser, practice pictures, and opened files.
+"""Private temporary directories for browser uploads and downloads, sample images and files opened in other programs.
 
-Another program may change an opened file, or write others beside it. So the file has a folder of its own, `NAME`. Next
-to it, the folder `NAME.stored` has an empty file for each file that is stored, with the time of its stored state. So
-even after a crash, nothing is deleted that exists only here.
+Another program may modify an opened file or create files next to it, so each opened file gets its own subdirectory,
+`NAME`. A sibling directory, `NAME.stored`, holds an empty marker for each file that is stored in the cluster, with the
+mtime that the file had when it was stored. Cleanup relies on these markers, so even after a crash it never deletes data
+that exists only here.
 """
 
 from __future__ import annotations
@@ -16,86 +17,97 @@ import weakref
 from collections.abc import Iterator
 from pathlib import Path
 
-_START = "dfs-tui-"
-_STORED = ".stored"
+_PREFIX = "dfs-tui-"
+_MARKERS_SUFFIX = ".stored"
 
 
 class PrivateFolder:
-    """A folder that is deleted with this object or process, except for `unstored` files. What killed processes have
-    left is deleted now. Blocks.
+    """A private temporary directory that is deleted with this object or at process exit, except for `unstored` files.
+
+    The constructor also cleans up the directories that killed processes have left behind. It does blocking I/O.
     """
 
     def __init__(self) -> None:
-        for left in Path(tempfile.gettempdir()).glob(f"{_START}*-*"):
-            process = left.name.removeprefix(_START).partition("-")[0]
-            if process.isdecimal() and not _lives(int(process)) and (lock := _locked(left)) is not None:
-                _end(left, lock)
-        self.path = Path(tempfile.mkdtemp(prefix=f"{_START}{os.getpid()}-"))
-        lock = _locked(self.path)  # in a container, other processes of this machine do not seem to live
-        self._end = weakref.finalize(self, _end, self.path, lock)
+        for leftover in Path(tempfile.gettempdir()).glob(f"{_PREFIX}*-*"):
+            pid = leftover.name.removeprefix(_PREFIX).partition("-")[0]
+            if pid.isdecimal() and not _is_alive(int(pid)) and (lock := _try_lock(leftover)) is not None:
+                _cleanup(leftover, lock)
+        self.path = Path(tempfile.mkdtemp(prefix=f"{_PREFIX}{os.getpid()}-"))
+        # Hold a lock too: a process in another PID namespace cannot tell from our PID that we are alive.
+        lock = _try_lock(self.path)
+        self._cleanup = weakref.finalize(self, _cleanup, self.path, lock)
 
     def __enter__(self) -> Path:
         return self.path
 
     def __exit__(self, *_: object) -> None:
-        self._end()
+        self._cleanup()
 
     def unstored(self) -> list[Path]:
-        """Opened files that were changed since they were stored, and what programs have written beside them."""
+        """Return the files whose content is not in the cluster: modified opened files, and new files next to them."""
         return list(_unstored(self.path))
 
 
 def changed_at(path: Path) -> int:
-    """The time of a file's last change, to compare with others of this file."""
+    """Return the file's mtime in nanoseconds, for detecting later modifications."""
     return path.stat().st_mtime_ns
 
 
 def note_opened(path: Path, at: int) -> None:
-    """Keep what is written into the folder of this file from now on, until it is stored. `at`: as in `note_stored`."""
-    path.parent.with_suffix(_STORED).mkdir()
+    """Start tracking the directory of the opened file `path`, so that cleanup keeps changes that are not uploaded.
+
+    `at` is the file's current mtime in nanoseconds.
+    """
+    path.parent.with_suffix(_MARKERS_SUFFIX).mkdir()
     note_stored(path, at)
 
 
 def note_stored(path: Path, at: int) -> None:
-    """Remember that the state of a file that was changed at this time is stored. Only matters beside opened files."""
-    note = path.parent.with_suffix(_STORED) / path.name
-    with contextlib.suppress(FileNotFoundError):  # no file was opened there
-        note.touch()
-        os.utime(note, ns=(at, at))
+    """Record that the file at `path` is stored in the cluster as it was at the mtime `at` (in nanoseconds).
+
+    This has no effect unless the file is in the directory of an opened file.
+    """
+    marker = path.parent.with_suffix(_MARKERS_SUFFIX) / path.name
+    with contextlib.suppress(FileNotFoundError):  # no marker directory, so this is not an opened file's directory
+        marker.touch()
+        os.utime(marker, ns=(at, at))
 
 
-def _unstored(folder: Path) -> Iterator[Path]:
-    for notes in folder.glob(f"*{_STORED}"):
-        with contextlib.suppress(OSError):  # a file is gone
-            for file in notes.with_suffix("").iterdir():
-                note = notes / file.name
-                scrap = file.name.startswith((".", "~", "#")) or file.name.endswith("~")  # locks and backups
-                if changed_at(file) != changed_at(note) if note.exists() else not scrap:
+def _unstored(directory: Path) -> Iterator[Path]:
+    for markers in directory.glob(f"*{_MARKERS_SUFFIX}"):
+        with contextlib.suppress(OSError):  # a file was deleted concurrently
+            for file in markers.with_suffix("").iterdir():
+                marker = markers / file.name
+                scrap = file.name.startswith((".", "~", "#")) or file.name.endswith("~")  # editors' locks and backups
+                if changed_at(file) != changed_at(marker) if marker.exists() else not scrap:
                     yield file
 
 
-def _delete(folder: Path) -> None:
-    kept = {kept for file in _unstored(folder) for kept in (file.parent, file.parent.with_suffix(_STORED))}
+def _delete(directory: Path) -> None:
+    kept = {kept for file in _unstored(directory) for kept in (file.parent, file.parent.with_suffix(_MARKERS_SUFFIX))}
     if not kept:
-        shutil.rmtree(folder, ignore_errors=True)
+        shutil.rmtree(directory, ignore_errors=True)
         return
-    for each in set(folder.iterdir()) - kept:
+    for each in set(directory.iterdir()) - kept:
         if each.is_dir():
             shutil.rmtree(each, ignore_errors=True)
         else:
             each.unlink(missing_ok=True)
 
 
-def _end(folder: Path, lock: int | None) -> None:
-    _delete(folder)
+def _cleanup(directory: Path, lock: int | None) -> None:
+    _delete(directory)
     if lock is not None:
         os.close(lock)
 
 
-def _locked(folder: Path) -> int | None:
-    """A descriptor that locks the folder. None: another process has locked it, or it is another user's. Blocks."""
+def _try_lock(directory: Path) -> int | None:
+    """Lock `directory` and return the descriptor that holds the lock. Does blocking I/O.
+
+    Returns None if another process holds the lock or the directory cannot be opened, as when another user owns it.
+    """
     with contextlib.suppress(OSError):
-        descriptor = os.open(folder, os.O_RDONLY)
+        descriptor = os.open(directory, os.O_RDONLY)
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError:
@@ -105,9 +117,9 @@ def _locked(folder: Path) -> int | None:
     return None
 
 
-def _lives(process: int) -> bool:
+def _is_alive(pid: int) -> bool:
     try:
-        os.kill(process, 0)
+        os.kill(pid, 0)
     except ProcessLookupError:
         return False
     except (PermissionError, OverflowError):

@@ -1,7 +1,7 @@
-"""What a store will do: which files, under which keys, how many bytes, what is left out and why.
+"""The plan of an upload: its files, their keys, the total size, and which files are skipped and why.
 
-`scanning` reads the folders. The keys are computed here, so that the dialog can show the effect of every typed
-letter.
+The `scan` module reads the directories. The keys are computed here, without any I/O, so that the dialog can update the
+plan on every keystroke.
 """
 
 from __future__ import annotations
@@ -21,11 +21,14 @@ from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Tone, cell
 from dfs_tui.widgets.path_completion import numbered
 
-AT_ONCE_BYTES = 64 << 20  # a smaller file may be stored without the dialog
+AT_ONCE_BYTES = 64 << 20  # a smaller file may be uploaded without the dialog
 
 
 class Found(msgspec.Struct, frozen=True):
-    """A local file. `name` is the end of its key: the file's name, or its path below a dropped folder."""
+    """A local file found by a scan.
+
+    `name` is the end of its key: the file's name, or its relative path if it is in a dropped directory.
+    """
 
     path: str
     name: str
@@ -33,19 +36,20 @@ class Found(msgspec.Struct, frozen=True):
 
 
 class Skipped(msgspec.Struct, frozen=True):
-    """Something that will not be stored, and why."""
+    """A local path that will not be uploaded, and the reason."""
 
     path: str
     why: str
 
 
-ALL = Excluded()  # nothing is left out
+ALL = Excluded()  # no exclude rules
 
 
 class Scan(msgspec.Struct, frozen=True):
-    """What was found below the dropped or typed paths.
+    """The result of scanning the local paths that the user dropped or typed.
 
-    `folders`: entries for empty folders and folders with their own permissions, which would be lost otherwise.
+    `folders` holds entries for empty directories and for directories with their own permissions, which would otherwise
+    be lost.
     """
 
     roots: tuple[str, ...]
@@ -59,12 +63,12 @@ class Scan(msgspec.Struct, frozen=True):
 
     @property
     def single(self) -> bool:
-        """Is it a single file? Then its whole key can be chosen."""
+        """Whether the scan is of one file, not a directory. The user can then choose its whole key."""
         return len(self.files) == 1 and self.files[0].name == posixpath.basename(self.files[0].name)
 
 
 class ToStore(msgspec.Struct, frozen=True):
-    """A file and its key."""
+    """A local file to upload, and the key to store it under."""
 
     path: str
     key: str
@@ -72,7 +76,7 @@ class ToStore(msgspec.Struct, frozen=True):
 
 
 class Conflict(StrEnum):
-    """What to do with keys that exist. With SAME, only files with another content get a new version."""
+    """The policy for keys that already exist. With SAME, only files whose content differs get a new version."""
 
     SAME = "skip same"
     VERSION = "new version"
@@ -80,9 +84,10 @@ class Conflict(StrEnum):
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What enter will do. `problem` says why it would do nothing.
+    """The files that an upload will store, with their keys.
 
-    `existing` is the number of keys that exist. With `compare`, files whose keys have their content are skipped.
+    `problem` is the reason why the upload cannot start, or "". `existing` is the number of keys that already exist. If
+    `compare` is set, a file is skipped if its key already has the same content.
     """
 
     files: tuple[ToStore, ...]
@@ -90,20 +95,20 @@ class Plan(msgspec.Struct, frozen=True):
     size_bytes: int
     name: str  # the name of the transfer: the key, or the common folder
     existing: int = 0
-    renamed: tuple[ToStore, ...] = ()  # under their new keys
+    renamed: tuple[ToStore, ...] = ()  # files that got a new key because theirs exists
     first_existing: str = ""
     problem: str = ""
     folders: tuple[ToStore, ...] = ()
     compare: bool = True
 
     def only(self, files: Sequence[ToStore]) -> Plan:
-        """The plan for some of its files."""
+        """Return a copy of this plan that is restricted to `files`."""
         size_bytes = sum(file.size_bytes for file in files)
         return replace(self, files=tuple(files), skipped=(), size_bytes=size_bytes, name=_name(files))
 
 
 def suggestion(scan: Scan) -> str:
-    """The initial value of "as": the name of a single file, else empty."""
+    """Return the initial value of the dialog's key field ("as"): the name of a single file, otherwise ""."""
     return scan.files[0].name if scan.single else ""
 
 
@@ -115,10 +120,10 @@ def plan(
     conflict: Conflict = Conflict.SAME,
     left_out: Container[str] = (),
 ) -> Plan:
-    """Keys for all files except the paths that are left out.
+    """Plan the upload of all scanned files except the paths in `left_out`, assigning a key to each.
 
-    `typed` is the key of a single file, else a folder for all of them. With a slash at the end, it is a folder also for
-    a single file. A leading slash is removed, because keys have none.
+    `typed` is the destination as the user typed it: the key for a single file, otherwise the folder for all files. If
+    it ends in a slash, it is a folder even for a single file. A leading slash is removed, because keys have none.
     """
     wanted = [
         ToStore(found.path, key_of(found, scan, typed), found.size_bytes)
@@ -130,7 +135,7 @@ def plan(
     files = tuple(renamed.get(file.path, file) for file in wanted)
     problem = next(filter(None, (key_problem(file.key) for file in files)), "")
     if not files:
-        problem = "all files are left out" if scan.files else "there is nothing to store"
+        problem = "all files are excluded" if scan.files else "there is nothing to store"
     return Plan(
         files=files,
         skipped=scan.skipped,
@@ -146,7 +151,10 @@ def plan(
 
 
 def at_once(scan: Scan, folder: str, existing: Container[str], copies: int, free_bytes: int) -> Plan | None:
-    """The plan for one small file with a new key in `folder` and enough space, which needs no dialog; else None."""
+    """Return the plan for an upload into `folder` that needs no dialog, or None if the user must confirm it.
+
+    No dialog is needed for a single small file that has a new key and fits into the free space.
+    """
     made = plan(scan, folder or suggestion(scan), existing)
     asks = not scan.single or scan.skipped or made.existing or made.problem or scan.size_bytes >= AT_ONCE_BYTES
     fits = free_bytes < 0 or made.size_bytes * copies <= free_bytes
@@ -154,7 +162,7 @@ def at_once(scan: Scan, folder: str, existing: Container[str], copies: int, free
 
 
 def key_of(found: Found, scan: Scan, typed: str) -> str:
-    """The key of a file for this input."""
+    """Return the key for the file `found`, given the destination that the user has `typed`."""
     where = typed.strip().lstrip("/")
     if scan.single and where and not where.endswith("/"):
         return where
@@ -163,7 +171,10 @@ def key_of(found: Found, scan: Scan, typed: str) -> str:
 
 
 def _renamed(there: Sequence[ToStore], existing: Container[str], wanted: set[str]) -> dict[str, ToStore]:
-    """New keys, by path, for files whose keys exist. They neither exist nor are wanted by other files."""
+    """Give each file in `there`, whose key already exists, a numbered key, and return the files by path.
+
+    The new keys are neither in `existing` nor in `wanted`, the keys of the upload's other files.
+    """
     given = set(wanted)
     renamed: dict[str, ToStore] = {}
     for file in there:
@@ -174,7 +185,7 @@ def _renamed(there: Sequence[ToStore], existing: Container[str], wanted: set[str
 
 
 def key_problem(key: str) -> str:
-    """Why `key` is not valid; else empty."""
+    """Return the reason why `key` is invalid, or "" if it is valid."""
     try:
         check_key(key)
     except InvalidInput as error:
@@ -195,11 +206,11 @@ def _name(files: Sequence[ToStore]) -> str:
 
 
 NAME_CELLS = 26
-TIGHT = 0.9  # a larger share of the free space causes a warning
+TIGHT = 0.9  # warn if an upload needs more than this fraction of the free space
 
 
 def room_lines(made: Plan, copies: int, free_bytes: int, glyphs: Glyphs) -> list[Cell]:
-    """The space for all copies compared with the free space; `free_bytes` is -1 if unknown."""
+    """Return the dialog lines that compare the space needed for all copies with `free_bytes` (-1 if unknown)."""
     need = made.size_bytes * copies
     too_much = 0 <= free_bytes < need
     tight = free_bytes >= 0 and not too_much and need > TIGHT * free_bytes
@@ -209,12 +220,12 @@ def room_lines(made: Plan, copies: int, free_bytes: int, glyphs: Glyphs) -> list
     warn = ((f"  {glyphs.attention} tight", "warn"),) if tight else ()
     lines: list[Cell] = [(("size    ", "dim"), (counted, ""), (free, "warn" if tight or too_much else "dim"), *warn)]
     if too_much:
-        lines.append(cell(f"        {glyphs.attention} this will not fit: free space or add a node", "warn"))
+        lines.append(cell(f"        {glyphs.attention} this will not fit: free up space or add a node", "warn"))
     return lines
 
 
 def conflict_line(made: Plan, ellipsis: str) -> Cell:
-    """What happens to keys that exist; empty if there are none."""
+    """Return the dialog line that says what will happen to existing keys, or an empty cell if there are none."""
     if not made.existing:
         return ()
     tone: Tone = "" if made.renamed else "warn"

@@ -1,4 +1,4 @@
-"""5 Transfers: all transfers since the dashboard was opened, in tabs by state."""
+"""The Transfers view (tab 5): all transfers since the dashboard started, in tabs by state."""
 
 from __future__ import annotations
 
@@ -30,30 +30,33 @@ if TYPE_CHECKING:
 
 def list_transfers(
     table: VirtualTable,
-    picture: ViewModel,
+    view_model: ViewModel,
     shown: Iterable[Transfer],
     empty: Sequence[Cell],
     *,
     folders: bool = True,
 ) -> None:
-    """Show these transfers in a table with TRANSFER_COLUMNS, after the folders that are kept synchronised."""
+    """Fill `table`, which has TRANSFER_COLUMNS, with the transfers `shown`.
+
+    If `folders` is set, the folders that clients are syncing are listed first.
+    """
     by_id = {transfer.id: transfer for transfer in shown}
-    width, names = table.name_width("name"), node_names(picture.view)
+    width, names = table.name_width("name"), node_names(view_model.view)
     wide = table.sentence_width("progress")
-    watched = watched_folders(picture.view) if folders else {}
+    watched = watched_folders(view_model.view) if folders else {}
 
     def draw(row: str) -> Row:
         if row in watched:
-            return watched_cells(watched[row], picture.wall_s, picture.glyphs, name_width=width)
+            return watched_cells(watched[row], view_model.wall_s, view_model.glyphs, name_width=width)
         return transfer_cells(
-            by_id[row], picture.now, picture.glyphs, name_width=width, outcome_width=wide, names=names
+            by_id[row], view_model.now, view_model.glyphs, name_width=width, outcome_width=wide, names=names
         )
 
     table.set_rows([*watched, *by_id], draw, empty=empty)
 
 
 class TransfersPane(Pane):
-    """All transfers, unfinished ones first, and their total progress."""
+    """The pane of the Transfers view. It lists all transfers, unfinished ones first, and shows their total progress."""
 
     view = "transfers"
     reported = False
@@ -74,30 +77,33 @@ class TransfersPane(Pane):
         return self.table.cursor_id
 
     def select_node(self, node: str) -> None:
-        """Select a transfer that is under way: the view is opened to look at it, or to pause or cancel it."""
+        """Put the cursor on an unfinished transfer, if there is one; `node` is ignored.
+
+        Users usually open this view to watch, pause or cancel a running transfer.
+        """
         if self._unfinished and self.table.cursor_id not in self._unfinished:
             self.table.select(self._unfinished[0])
 
-    def show(self, picture: ViewModel) -> None:
-        every = in_order(picture.transfers.values())
-        summary = summarise(every, picture.now)
-        marks = self.table.marked = picture.row_marks.get("transfers")
+    def show(self, view_model: ViewModel) -> None:
+        every = in_order(view_model.transfers.values())
+        summary = summarise(every, view_model.now)
+        marks = self.table.marked = view_model.row_marks.get("transfers")
         if marks:
-            marks.keep(picture.transfers)
-        said = [f"{len(marks)} marked"] if marks else []
-        said += ["range: v ends it"] if marks is not None and marks.anchor else []
-        said += [*counts(summary), *what_is_left(summary)]
-        said += [f"{summary.failed} failed"] if summary.failed else []
-        self.table.set_title("Transfers", f" {picture.glyphs.dot} ".join(said))
+            marks.keep(view_model.transfers)
+        subtitle = [f"{len(marks)} marked"] if marks else []
+        subtitle += ["range: v ends it"] if marks is not None and marks.anchor else []
+        subtitle += [*counts(summary), *what_is_left(summary)]
+        subtitle += [f"{summary.failed} failed"] if summary.failed else []
+        self.table.set_title("Transfers", f" {view_model.glyphs.dot} ".join(subtitle))
         self.tabs.set_lines([tab_line(every, self.tab)])
-        total = summary_line(summary, picture.glyphs, self.total.size.width, pointer="")
+        total = summary_line(summary, view_model.glyphs, self.total.size.width, pointer="")
         self.total.set_class(bool(total), "-on")
         self.total.set_lines([((" all  ", "dim"), *total)] if total else [])
         shown, folders = in_tab(every, self.tab), self.tab in ("all", "active")
         self._unfinished = [transfer.id for transfer in shown if not transfer.ended]
-        list_transfers(self.table, picture, shown, self._empty(picture), folders=folders)
+        list_transfers(self.table, view_model, shown, self._empty(view_model), folders=folders)
 
-    def _empty(self, picture: ViewModel) -> list[Cell]:
-        if self.tab == "all" or not picture.transfers:
-            return transfers_empty(picture)
-        return [cell(f"No transfer is in '{self.tab}'.", ""), (), cell("[ and ] go through the tabs", "dim")]
+    def _empty(self, view_model: ViewModel) -> list[Cell]:
+        if self.tab == "all" or not view_model.transfers:
+            return transfers_empty(view_model)
+        return [cell(f"The '{self.tab}' tab has no transfers.", ""), (), cell("[ and ] switch tabs", "dim")]

@@ -1,4 +1,4 @@
-"""Folders that are kept synchronised, shown like transfers that go on."""
+"""Show the folders that clients keep in sync as continuous transfers in the transfer list."""
 
 from __future__ import annotations
 
@@ -9,52 +9,52 @@ from dfs_tui.cluster.state import ClusterView
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs, Row, cell
 
-_WAYS = {"up": "to the store", "down": "from the store", "both": "both ways"}
+_DIRECTIONS = {"up": "to the cluster", "down": "from the cluster", "both": "both ways"}
 
 
 def watched_folders(view: ClusterView) -> dict[str, WatchedFolder]:
-    """All folders that clients of the answering nodes keep synchronised, by the id of their row."""
+    """Return the folders that clients of the connected nodes are syncing, by row id."""
     return {
         f"sync/{link}/{folder.key}/{folder.path}": folder
-        for link, told in view.reports.items()
+        for link, received in view.reports.items()
         if link in view.links
-        for folder in told.report.folders
+        for folder in received.report.folders
     }
 
 
 def watched_cells(folder: WatchedFolder, wall_s: float, glyphs: Glyphs, *, name_width: int = 0) -> Row:
-    """One row with the columns of transfers: the problem if there is one, else the last change."""
+    """Return a synced folder's row in the transfer list. It shows the current problem, or else the last change."""
     name = f"{fmt.printable(folder.key)}/"
     shown = fmt.clip_middle(name, name_width - 2, glyphs.ellipsis) if name_width else name
     if folder.problem:
         problem = folder.problem.removeprefix(f"{folder.path}/")
-        said: Cell = cell(f"{glyphs.attention} {fmt.printable(problem)}", "warn")
+        status: Cell = cell(f"{glyphs.attention} {fmt.printable(problem)}", "warn")
     elif folder.changed:
         age = fmt.age(wall_s - folder.changed_ms / 1000)
-        said = ((f"{glyphs.up} watching", "good"), (f"  {age} ago: {fmt.printable(folder.changed)}", "dim"))
+        status = ((f"{glyphs.up} watching", "good"), (f"  {age} ago: {fmt.printable(folder.changed)}", "dim"))
     else:
-        said = ((f"{glyphs.up} watching", "good"), ("  no change yet", "dim"))
+        status = ((f"{glyphs.up} watching", "good"), ("  no change yet", "dim"))
     return {
         "name": ((f"{glyphs.repair} ", "accent"), (shown, "")),
         "=name": cell(f"{name} {fmt.printable(folder.path)}"),
         "what": cell("sync", "dim"),
-        ">progress": said,
+        ">progress": status,
     }
 
 
 def watched_lines(folder: WatchedFolder, width: int) -> list[Cell]:
-    """Everything known about a folder."""
-    facts: Sequence[tuple[str, str]] = (
+    """Return the lines of the details dialog for a synced folder."""
+    fields: Sequence[tuple[str, str]] = (
         ("folder", fmt.printable(folder.path)),
         ("key", f"{fmt.printable(folder.key)}/"),
-        ("copies", _WAYS.get(folder.direction, fmt.printable(folder.direction))),
+        ("direction", _DIRECTIONS.get(folder.direction, fmt.printable(folder.direction))),
         ("since", fmt.when(folder.since_ms / 1000)),
         (
             "last change",
             f"{fmt.when(folder.changed_ms / 1000)}  {fmt.printable(folder.changed)}" if folder.changed else "none",
         ),
     )
-    lines: list[Cell] = [((f"{name:<12}", "dim"), (value, "")) for name, value in facts]
+    lines: list[Cell] = [((f"{name:<12}", "dim"), (value, "")) for name, value in fields]
     problem = [cell(line, "warn") for line in fmt.wrap(fmt.printable(folder.problem), max(width, 20))]
-    ends = cell("It goes on until its 'dfs-core sync --watch' ends.", "dim")
+    ends = cell("It stays in sync until its 'dfs-core sync --watch' exits.", "dim")
     return [*lines, *([(), *problem] if problem else []), (), ends]

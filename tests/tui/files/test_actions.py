@@ -1,4 +1,4 @@
-"""Versions of keys, the detail of the key under the cursor, and where keys are."""
+"""Actions of the Keys view: versions, the detail box, key locations, folders, renaming and opening files."""
 
 import asyncio
 import tempfile
@@ -15,7 +15,7 @@ from dfs_tui.app.command_prompt import PromptDialog
 from dfs_tui.app.dashboard import DfsApp
 from dfs_tui.cluster.state import ClusterView
 from dfs_tui.files import actions as key_module
-from dfs_tui.files.actions import AGAIN_S
+from dfs_tui.files.actions import REFRESH_S
 from dfs_tui.transfers import actions, open_with
 from dfs_tui.widgets import format as fmt
 from tests.tui.app_driver import Drive, dashboard
@@ -28,7 +28,7 @@ def with_a_past(drive: Drive) -> str:
 
 
 @pytest.mark.parametrize("looked_up", [True, False])
-async def test_undo_and_redo_include_what_was_stored_while_a_deletion_was_asked_about(looked_up, monkeypatch, drive):
+async def test_undo_and_redo_include_versions_stored_while_the_delete_dialog_was_open(looked_up, monkeypatch, drive):
     if not looked_up:
         monkeypatch.setattr(key_module, "LOOKED_UP_MAX", 0)
     await drive.press("4")
@@ -63,10 +63,10 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     await drive.press("4")
     drive.app.keys.pane.table.select(second)
     await drive.press("ctrl+d", "d", "z")
-    assert f"The deletion of {second} still runs" in drive.message
+    assert f"The deletion of {second} is still running" in drive.message
     drive.clock.time += 60.0
     await drive.press("Z")
-    assert f"The deletion of {second} still runs" in drive.message
+    assert f"The deletion of {second} is still running" in drive.message
     assert first not in drive.cluster.keys
     go_on.set()
     await drive.until(lambda: drive.app.bridge.steps.next_undo() == (second,))
@@ -75,7 +75,7 @@ async def test_undo_waits_for_a_deletion_that_runs(monkeypatch, drive):
     assert first not in drive.cluster.keys
 
 
-async def test_a_key_may_go_while_a_command_is_typed(drive):
+async def test_a_key_may_be_deleted_while_a_command_is_typed(drive):
     await drive.press("4", "colon")
     await drive.until(lambda: isinstance(drive.app.screen, PromptDialog))
     gone, *left = sorted(drive.cluster.keys)
@@ -113,7 +113,7 @@ async def test_an_older_version_is_compared_retrieved_and_after_a_question_resto
     assert drive.cluster.keys[key].entry.version > before
 
 
-async def test_a_folder_gets_another_number_of_copies_after_its_price_was_said():
+async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
     async with dashboard(folders=True) as drive:
         await drive.press("4")
         drive.app.keys.pane.table.select("photos/")
@@ -123,9 +123,9 @@ async def test_a_folder_gets_another_number_of_copies_after_its_price_was_said()
         await drive.sees("become free")
         assert not drive.cluster.copies_chosen
         await drive.press("c")
-        await drive.sees("photos now wants 2 copies")
+        await drive.sees("photos is now set to 2 copies")
         assert drive.cluster.copies_chosen == {"photos": 2}
-        await drive.sees("wanted  2  chosen here")
+        await drive.sees("target  2  set here")
         assert [drive.app.transfers.free_space(key)[0] for key in ("photos/new", "new")] == [2, 3]
         await drive.command("copies photos --default")
         await drive.sees("With 3, they survive the loss of 2")
@@ -139,25 +139,25 @@ async def test_the_detail_follows_the_cursor_and_the_cluster(drive):
     await drive.sees(f"This stands for the demo's '{first[:12]}")
     await drive.press("j")
     await drive.sees(f"This stands for the demo's '{second[:12]}")
-    await drive.sees("3 of 3 whole")
+    await drive.sees("3 of 3 complete")
     drive.cluster.kill(min(drive.cluster.keys[second].holders))
-    await drive.pass_time(AGAIN_S + 0.2)
-    await drive.sees("2 of 3 whole")
+    await drive.pass_time(REFRESH_S + 0.2)
+    await drive.sees("2 of 3 complete")
 
 
 async def test_on_a_narrow_screen_enter_opens_the_details_and_escape_closes_them():
     async with dashboard(size=(80, 24)) as drive:
         await drive.press("4")
-        assert "whole" not in drive.text
+        assert "complete" not in drive.text
         await drive.press("enter")
-        await drive.sees("3 of 3 whole")
+        await drive.sees("3 of 3 complete")
         await drive.press("escape")
-        assert "whole" not in drive.text
+        assert "complete" not in drive.text
         assert drive.app.view_name == "keys"
 
 
 async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_again_after_a_failure(monkeypatch, drive):
-    monkeypatch.setattr(key_module, "REST_S", 3600.0)
+    monkeypatch.setattr(key_module, "DEBOUNCE_S", 3600.0)
     answers, look = iter(["no answer within 30 s"]), drive.app.bridge.files.look
 
     async def once(*what: object) -> object:
@@ -167,14 +167,14 @@ async def test_the_content_of_a_key_is_read_once_the_cursor_rests_on_it_and_agai
     await drive.press("4", "j", "j", "j")
     assert "asking the nodes" in drive.text
     assert drive.app.bridge.facts is None
-    monkeypatch.setattr(key_module, "REST_S", 0.001)
+    monkeypatch.setattr(key_module, "DEBOUNCE_S", 0.001)
     await drive.press("j")
     await drive.sees("CONTENT no answer within 30 s")
     await drive.sees(content(drive.app.keys.pane.table.cursor_id, 0).splitlines()[0][:30])
     assert "COPIES  3 of 3" in drive.text
 
 
-async def test_a_key_looks_into_a_file_and_the_arrows_into_those_beside(drive):
+async def test_a_file_is_previewed_and_the_arrows_switch_to_adjacent_files(drive):
     await drive.press("4")
     first, second, *_ = drive.app.keys.pane.table.ids
     await drive.press("i")
@@ -210,7 +210,7 @@ async def test_a_filter_by_node_asks_which_keys_it_holds_and_counts_those_that_a
     drive.app.lists.filter_by("node:n3")
     await drive.until(lambda: set(drive.app.bridge.keys.visible) == wanted)
     assert f"{len(wanted)} of 40 · /node:n3" in drive.text
-    assert "not known" not in drive.text
+    assert "unknown" not in drive.text
     await drive.press("escape")
     assert "40 keys" in drive.text
 
@@ -239,7 +239,7 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         assert table.cursor_id == key
         assert list(table.ids) == sorted(keys)
         await drive.press("backspace")
-        assert "a list of keys from all folders" in drive.message
+        assert "shows the keys of all folders" in drive.message
         await drive.press("e", "backspace", "backspace")
         assert "This is the top" in drive.message
         await drive.press("escape", "escape")
@@ -253,7 +253,7 @@ async def test_folders_are_opened_and_left_and_the_flat_list_is_a_key_away():
         await drive.press("l", "g", "l")
         assert table.cursor_id == folder, "as in vi"
         await drive.press("h")
-        assert "There is no file here that has a history" in drive.message
+        assert "Only files have a history" in drive.message
 
 
 async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_keys(tmp_path):
@@ -290,7 +290,7 @@ async def test_folders_are_sorted_filtered_copied_retrieved_and_deleted_like_key
         await drive.until(lambda: all(key in drive.cluster.keys for key in below))
 
 
-async def test_the_keys_of_an_earlier_moment_are_listed_and_retrieved(tmp_path):
+async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp_path):
     async with dashboard(folders=True) as drive:
         past = drive.cluster.past
         key = with_a_past(drive)
@@ -308,7 +308,7 @@ async def test_the_keys_of_an_earlier_moment_are_listed_and_retrieved(tmp_path):
         drive.app.folders.show(key)
         assert drive.app.bridge.listed.entries[key].version == old.version
         await drive.press("ctrl+d")
-        assert "The past cannot be changed" in drive.message
+        assert "Past and deleted keys are read-only" in drive.message
         await drive.press("r")
         await drive.enter(f"{tmp_path}/", instead=True)
         await drive.sees("Retrieved")
@@ -318,13 +318,13 @@ async def test_the_keys_of_an_earlier_moment_are_listed_and_retrieved(tmp_path):
             await drive.press("escape")
         assert "These are the current keys" in drive.message
         assert (drive.app.view_name, "as of" in drive.text) == ("keys", False)
-        for line, said in (("at nonsense", "invalid moment"), ("at 1999-01-01", "Nothing was stored then")):
+        for line, said in (("at nonsense", "invalid moment"), ("at 1999-01-01", "No files existed at that time")):
             await drive.command(line)
             await drive.sees(said)
         await drive.sees("may be missing: their versions have expired")
 
 
-async def test_keys_and_folders_get_other_names_in_place():
+async def test_keys_and_folders_are_renamed_in_place():
     async with dashboard(folders=True) as drive:
         keys = drive.cluster.keys
         old = next(key for key in sorted(keys) if key.startswith("notes/"))
@@ -349,7 +349,7 @@ async def test_keys_and_folders_get_other_names_in_place():
 
 
 @pytest.mark.parametrize("verb", ["M", "C"])
-async def test_another_name_can_be_undone_and_replaces_a_file_only_after_a_question(verb, drive):
+async def test_a_rename_can_be_undone_and_replaces_a_file_only_after_a_question(verb, drive):
     for key in ("a/one", "a/two"):
         drive.cluster.hold(key, 1 + len(key) * (key == "a/two"), "")
     await drive.press("4")
@@ -365,14 +365,14 @@ async def test_another_name_can_be_undone_and_replaces_a_file_only_after_a_quest
     assert drive.cluster.past.of("a/two")[0].size == 1
     assert ("a/one" in drive.cluster.keys) == (verb == "C")
     await drive.press("z")
-    await drive.sees("Z does it again")
+    await drive.sees("Z redoes it")
     assert [drive.cluster.past.of(key)[0].size for key in ("a/one", "a/two")] == [1, 6]
     await drive.press("Z")
-    await drive.sees("again; z undoes it")
+    await drive.sees("Redid the ")
     assert drive.cluster.past.of("a/two")[0].size == 1
 
 
-async def test_a_link_to_a_file_is_copied_or_it_is_said_why_there_is_none(drive, monkeypatch):
+async def test_sharing_copies_a_presigned_url_or_shows_the_error(drive, monkeypatch):
     drive.cluster.hold("top", 1, "")
     await drive.press("4", "L")
     await drive.sees("was not shared: a generated cluster cannot do this")
@@ -380,7 +380,7 @@ async def test_a_link_to_a_file_is_copied_or_it_is_said_why_there_is_none(drive,
     await drive.press("L")
     await drive.sees("only files in a folder can be shared")
     drive.app.keys.show_history("never")
-    await drive.sees("No history: no such key: never")
+    await drive.sees("Cannot load the history: no such key: never")
     monkeypatch.setattr(drive.app.bridge.files, "share", mock.AsyncMock(return_value="https://s3.example.org/a"))
     await drive.press("g", "L")
     await drive.until(lambda: drive.app.clipboard == "https://s3.example.org/a")
@@ -394,12 +394,12 @@ async def test_keys_with_the_same_name_are_not_moved_over_each_other():
         await drive.until(lambda: "b/same" in drive.app.bridge.keys.entries)
         drive.app.bridge.marks.mark(["a/same", "b/same"])
         drive.app.keys.transfer_to("c/", moves=True)
-        assert "Some of them have the same name" in drive.message
+        assert "Some selected keys have the same name" in drive.message
         drive.app.folders.open("a/")
         drive.app.bridge.marks.drop()
         drive.app.keys.pane.table.select("..")
         await drive.press("M")
-        assert "There is no key to name" in drive.message
+        assert "There is no key to move or copy" in drive.message
 
 
 @pytest.fixture
@@ -486,7 +486,7 @@ async def test_unstored_changes_of_an_opened_file_and_files_written_beside_it_su
     assert [path.read_text() for path in unstored] == ["a line more", "exported"]
 
 
-async def test_the_list_has_the_keys_after_a_dialog_that_opened_behind_another_window(opened, drive):
+async def test_the_list_has_the_focus_after_a_dialog_that_opened_behind_another_window(opened, drive):
     await open_text(drive, opened)
     table = drive.app.keys.pane.table
     await drive.press("slash")

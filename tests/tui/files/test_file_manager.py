@@ -1,4 +1,4 @@
-"""Keys as a file manager: what the hand knows from others works here."""
+"""The Keys view follows the conventions of common file managers."""
 
 import pytest
 import pytest_asyncio
@@ -66,14 +66,14 @@ async def test_deleted_files_and_folders_are_brought_back_from_the_trash_which_s
         await drive.until(lambda: "trips/oslo.txt" not in drive.app.bridge.listed.entries)
         await drive.press("g", "j", "R")
         await drive.until(lambda: len(drive.cluster.keys) == 4)
-        await drive.sees("No deleted file is kept")
+        await drive.sees("There are no deleted files")
         await drive.press("d")
         await drive.sees("stays.txt")
         await drive.press("z")
         await drive.until(lambda: len(drive.cluster.keys) == 2)
 
 
-async def test_a_folder_is_restored_as_it_was_at_a_moment():
+async def test_a_folder_is_restored_to_a_point_in_time():
     async with dashboard(folders=True, keys=0) as drive:
         await opened(drive, "trips/map.txt", "trips/bill.txt")
         moment = drive.clock.wall()
@@ -111,7 +111,7 @@ async def bridge(world: World) -> Bridge:
 
 
 @pytest.mark.parametrize("size", [1, 2, 5_000, 900_000, 3_000_000])
-async def test_looking_into_a_file_is_no_transfer(size, bridge, world):
+async def test_a_preview_is_not_shown_as_a_transfer(size, bridge, world):
     await world.put("picture.png", data=b"\x89PNG\r\n\x1a\n".ljust(size, b"x")[:size])
     entry = (await world.client.stat(world.key("picture.png"))).entry
     watcher = world.node.events.subscribe()

@@ -1,4 +1,4 @@
-"""One folder of keys, with totals of the folders in it."""
+"""The listing of one folder, with totals for its subfolders."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -64,7 +64,7 @@ def test_totals_follow_the_cluster_and_an_emptied_folder_is_left():
     assert folders.path == "a/"
 
 
-def test_a_filter_and_the_flat_list_show_all_folders_at_once():
+def test_a_filter_and_the_flat_list_show_the_keys_of_all_folders():
     folders, index = made()
     assert folders.shown(index)
     index.show(filters.parse("y"), WALL_S)
@@ -86,7 +86,7 @@ def test_a_row_shows_the_name_in_the_folder_and_the_detail_says_what_is_in_it():
     assert "enter opens it" in said
 
 
-def test_copies_are_compared_with_what_the_nearest_folder_wants():
+def test_copies_are_compared_with_the_target_of_the_nearest_folder():
     folders, index = made()
 
     def shown(**chosen: int) -> dict[str, str]:
@@ -101,11 +101,11 @@ def test_copies_are_compared_with_what_the_nearest_folder_wants():
     assert shown(a0=1) == {"a/": "##.", "a0": "#+2", "b/": "###"}
     folders.wanted = WantedCopies(3, {"a": 2})
     said = ["".join(map(text_of, folder_detail(row, folders, WALL_S, 40, ASCII))) for row in ("a/", "b/")]
-    assert "wanted  2  chosen here" in said[0]
-    assert "wanted  3  as the setting says" in said[1]
+    assert "target  2  set here" in said[0]
+    assert "target  3  cluster setting" in said[1]
     folders.path = "a/"
     folders.rows(index)
-    assert "wanted  2  as a/" in "".join(map(text_of, folder_detail("a/y/", folders, WALL_S, 40, ASCII)))
+    assert "target  2  from a/" in "".join(map(text_of, folder_detail("a/y/", folders, WALL_S, 40, ASCII)))
 
 
 names = st.lists(st.sampled_from("ab"), min_size=1, max_size=4).map("/".join)

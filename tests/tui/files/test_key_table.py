@@ -25,7 +25,7 @@ def entry(key: str, size: int = 1) -> KeyEntry:
 
 
 @given(st.lists(st.one_of(st.tuples(NAMES, st.integers(-1, 9)), st.lists(NAMES, max_size=7).map(sorted)), max_size=20))
-def test_it_has_what_a_dictionary_would_have(steps):
+def test_the_table_behaves_like_a_dictionary(steps):
     table, wanted = KeyTable(), dict[str, KeyEntry]()
     for step in steps:
         if isinstance(step, list):
@@ -63,7 +63,7 @@ def test_rows_are_found_in_any_order():
         rows.index("b")
 
 
-def test_what_no_node_can_mean_does_no_harm():
+def test_impossible_names_and_numbers_do_no_harm():
     table = KeyTable()
     table["a"] = entry("a", 1 << 70)
     table["a\0b"] = entry("a\0b")

@@ -1,4 +1,4 @@
-"""Files of this machine beside those of the store, as in Midnight Commander."""
+"""The local pane, which shows local files next to the cluster's as in Midnight Commander."""
 
 import os
 import threading
@@ -54,7 +54,7 @@ async def told(drive, text):
 
 
 def rows(drive, side):
-    """The names on one side (0: this machine, 1: the store), and what is said of each comparison."""
+    """Return the names in one pane (0: local, 1: cluster), each with its comparison result."""
     lines = [line.split("││")[side] for line in drive.text.splitlines() if line.count("││") == 1]
     words = [line.strip("│▸ ✔").split() for line in lines]
     return {found[0]: found[1] for found in words[1:] if len(found) > 1}
@@ -70,7 +70,7 @@ async def test_both_folders_are_compared(world, here):
     await world.put("theirs", "both/1")
     async with beside(world) as drive:
         await drive.press("equals_sign")
-        await told(drive, "2 same, 1 newer here, 1 newer in the store, 1 only here, 1 only in the store")
+        await told(drive, "2 same, 1 newer here, 1 newer in the cluster, 1 only here, 1 only in the cluster")
         assert rows(drive, 0) == {"both/": "same", "deep/": "differs", "mine": "only"}
         assert rows(drive, 1) == {"both/": "same", "deep/": "differs", "theirs": "only"}
         await drive.press("g", "j", "j", "enter")
@@ -87,13 +87,13 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
     await world.put("music/song", data=b"la")
     async with beside(world) as drive:
         await drive.press("g", "j", "space", "space", "c")
-        await drive.sees("Replace this file in the store?")
+        await drive.sees("Replace this file in the cluster?")
         await drive.press("r")
         await drive.until(lambda: world.key("pics/1.jpg") in drive.app.bridge.keys.entries)
         await told(drive, "z undoes it")
         assert await world.client.retrieve(world.key("a.txt")) == b"new"
         await drive.press("z")
-        await told(drive, "Undid the store")
+        await told(drive, "Undid the upload")
         assert await world.client.retrieve(world.key("a.txt")) == b"old"
         assert await world.names() == ["a.txt", "music/song"]
         await drive.press("tab", "g", "j", "space", "space", "f5")
@@ -104,7 +104,7 @@ async def test_files_and_folders_are_copied_to_the_other_side(world, here):
         await drive.sees("music/ ")
 
 
-async def test_both_folders_are_synchronised_after_a_look_at_what_that_does(world, here):
+async def test_both_folders_are_synced_after_a_preview(world, here):
     write(here / "mine", "x")
     await world.put("theirs")
     async with beside(world) as drive:
@@ -121,14 +121,14 @@ async def test_both_folders_are_synchronised_after_a_look_at_what_that_does(worl
         await drive.press("ctrl+s", "x")
         await drive.sees("is empty, as if a")
         await drive.press("enter")
-        await drive.sees("Is this meant?")
+        await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "theirs"]
         await drive.press("y")
         await told(drive, "removed from the store 2 files")
         assert await world.names() == []
 
 
-async def test_a_look_at_synchronising_tells_which_newer_files_are_replaced_and_which_stay(world, here):
+async def test_the_sync_preview_shows_which_newer_files_are_replaced_and_which_stay(world, here):
     write(here / "a.txt", "old")
     await world.client.store(world.key("a.txt"), b"newer", mtime_ns=NEW_NS)
     async with beside(world) as drive:
@@ -144,7 +144,7 @@ async def test_a_look_at_synchronising_tells_which_newer_files_are_replaced_and_
         assert "was not deleted" in drive.text
 
 
-async def test_a_disk_that_does_not_answer_stops_nothing(here, monkeypatch):
+async def test_a_hung_disk_does_not_block_the_dashboard(here, monkeypatch):
     answers, scandir = threading.Event(), os.scandir
 
     def scan(path):
@@ -176,7 +176,7 @@ async def test_the_last_folder_is_open_again_the_next_time(here, tmp_path):
             await drive.until(lambda: "pics" in (tmp_path / "state.json").read_text())
 
 
-async def test_keys_for_files_of_the_store_do_nothing_to_it_from_this_machines_side(here):
+async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
     write(here / "a", "x")
     (here / "empty").mkdir()
     async with dashboard(folders=True, size=(80, 24)) as drive:
@@ -188,7 +188,7 @@ async def test_keys_for_files_of_the_store_do_nothing_to_it_from_this_machines_s
         await drive.sees("There is no file to copy.")
         assert len(drive.app.screen_stack) == 1
         await drive.press("tab", "e", "tab", "c")
-        assert "lists the keys of all folders" in drive.text
+        assert "The cluster pane lists all keys" in drive.text
         await drive.press("tab", "e", "tab", "escape", "ctrl+d")
         await drive.sees("Delete")
         assert len(drive.app.screen_stack) == 2
@@ -196,7 +196,7 @@ async def test_keys_for_files_of_the_store_do_nothing_to_it_from_this_machines_s
         assert "This machine" not in drive.text
 
 
-async def test_files_of_this_machine_are_sorted_filtered_and_looked_into(here):
+async def test_local_files_are_sorted_filtered_and_previewed(here):
     for name, text in (("a.txt", "one line"), ("b.txt", "a much longer line"), ("c.raw", "x")):
         write(here / name, text)
     async with dashboard(folders=True) as drive:
@@ -219,14 +219,14 @@ async def test_with_read_only_files_are_compared_and_copied_only_to_this_machine
         await drive.press("c")
         assert "Nothing can be stored" in drive.message
         await drive.press("equals_sign")
-        await told(drive, "1 only here, 1 only in the store")
+        await told(drive, "1 only here, 1 only in the cluster")
         await drive.press("tab", "G", "c")
         await drive.until(lambda: (here / "theirs").exists())
         await drive.press("ctrl+s")
         assert "Sync is off with --read-only" in drive.message
 
 
-async def test_the_details_of_a_file_take_the_place_of_this_machines_side(here):
+async def test_the_details_of_a_file_take_the_place_of_the_local_pane(here):
     async with dashboard(folders=True, keys=0) as drive:
         drive.cluster.hold("a.txt", 9, "")
         await drive.press("4")
@@ -251,7 +251,7 @@ async def test_the_details_of_a_file_take_the_place_of_this_machines_side(here):
         ("/", "backup/", "/etc", "backup/etc/"),
     ],
 )
-def test_folders_that_belong_together_are_opened_together(path, key, folder, other):
+def test_the_panes_follow_each_other_during_a_comparison(path, key, folder, other):
     found = Comparison(path, key)
     assert found.key_for(folder) == other
     assert other is None or found.path_for(other) == folder

@@ -1,4 +1,4 @@
-"""What files look like, and how little of them is read for it."""
+"""File previews, and how little of a file is read to render them."""
 
 import gzip
 import io
@@ -122,7 +122,7 @@ def photograph():
     return saved(Image.frombytes("RGB", (900, 600), os.urandom(900 * 600 * 3)), "JPEG", exif=exif)
 
 
-def test_a_photograph_is_shown_by_its_small_picture_the_right_way_up():
+def test_a_photograph_is_shown_by_its_thumbnail_the_right_way_up():
     found, read = seen("IMG_1.JPG", photograph(), width=60, height=20)
     assert (found.what, read) == ("JPEG 900 x 600", PIECE_BYTES)
     assert len(found.lines) == 20 and len(text_of(found.lines[0])) == 27  # upright
@@ -156,12 +156,12 @@ def test_a_terminal_with_ascii_only_gets_pictures_without_other_characters(monke
 def test_a_picture_beyond_the_limit_is_named_only():
     noise = saved(Image.frombytes("RGB", (400, 400), os.urandom(480_000)), "PNG")
     found, read = seen("a.png", noise, bytes_max=2 * PIECE_BYTES)
-    assert found.what == "PNG 400 x 400" and texts(found) == ["It is too large to be shown here."]
+    assert found.what == "PNG 400 x 400" and texts(found) == ["This file is too large to preview."]
     assert read <= 2 * PIECE_BYTES
     huge = bytearray(saved(Image.new("RGB", (8, 8)), "BMP"))
     huge[18:26] = struct.pack("<ii", 20_000, 20_000)  # beyond Pillow's own limit as well
     found, _ = seen("a.bmp", bytes(huge))
-    assert texts(found) == ["It is too large to be shown here."]
+    assert texts(found) == ["This file is too large to preview."]
 
 
 def test_a_very_thin_picture_is_a_line():

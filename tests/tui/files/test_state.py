@@ -167,7 +167,7 @@ def test_keys_are_divided_by_whether_a_node_holds_them():
     assert known.parted("abc", ENTRIES, ["abc"]) == ([], ["c"]), "so few letters are no id"
 
 
-def test_the_number_of_remembered_answers_is_limited(monkeypatch):
+def test_the_number_of_cached_locations_is_limited(monkeypatch):
     monkeypatch.setattr(state, "KNOWN_MAX", 2)
     known = KeyLocations()
     for entry in (A, B, C):
@@ -213,7 +213,7 @@ def said(facts: KeyDetail | str | None, entry: KeyEntry = ENTRY) -> str:
         (None, "asking the nodes"),
         (facts_of("other", CURRENT, 3), "asking the nodes"),
         ("no node answers; start one", "no node answers"),
-        (replace(FACTS, stale=True), "no majority"),
+        (replace(FACTS, stale=True), "No majority"),
     ],
     ids=["no answer yet", "another key's", "a failure", "old"],
 )
@@ -225,14 +225,14 @@ def test_known_details_are_shown_with_what_the_nodes_say(facts, words):
 
 def test_details_show_copies_by_node_the_worst_chunks_and_all_versions():
     text = said(FACTS)
-    for part in ("1 of 3 whole", "3/3", "1/3", "0/3", "b3:abab", "removed", "211"):  # the last one is the chunk map
+    for part in ("1 of 3 complete", "3/3", "1/3", "0/3", "b3:abab", "removed", "211"):  # the last one is the chunk map
         assert part in text
 
 
 def test_whole_copies_may_be_spread_over_more_nodes_than_copies():
     spread = tuple((name, 3, 3) for name in (N1, N2, N3, "4" * 64))
-    assert "3 of 3 whole" in said(facts_of(ENTRY.key, CURRENT, 4, spread, (3, 3, 3, 3)))
-    assert "3 of 3 whole" in said(facts_of(ENTRY.key, CURRENT, 4, spread)), "too many for the map"
+    assert "3 of 3 complete" in said(facts_of(ENTRY.key, CURRENT, 4, spread, (3, 3, 3, 3)))
+    assert "3 of 3 complete" in said(facts_of(ENTRY.key, CURRENT, 4, spread)), "too many for the map"
 
 
 def test_a_cell_for_several_chunks_shows_the_worst_of_them():
@@ -248,11 +248,11 @@ def test_a_cell_for_several_chunks_shows_the_worst_of_them():
 def test_a_file_stored_in_the_catalog_lacks_no_copies():
     text = said(facts_of(ENTRY.key, CURRENT, 0))
     assert "in the catalog itself, on every full node" in text
-    assert "whole" not in text
+    assert "complete" not in text
     assert "CHUNKS" not in text
 
 
-def test_the_content_takes_half_of_a_low_detail_and_all_that_is_left_of_a_high_one():
+def test_the_preview_takes_half_of_a_short_detail_box_and_the_rest_of_a_tall_one():
     looked = FilePreview("40 lines", [cell(f"line {number}") for number in range(40)])
     picture = replace(picture_of(healthy()), facts=FACTS, looked=looked)
 
@@ -260,14 +260,14 @@ def test_the_content_takes_half_of_a_low_detail_and_all_that_is_left_of_a_high_o
         return [text_of(line) for line in key_detail(ENTRY, picture, 48, height)]
 
     assert sum(line.startswith("line ") for line in shown(20)) == 10
-    assert any("1 of 3 whole" in line for line in shown(20))
+    assert any("1 of 3 complete" in line for line in shown(20))
     high = shown(50)
     assert len(high) == 50
     assert sum(line.startswith("line ") for line in high) > 20
 
 
 @pytest.mark.parametrize("whole", [True, False])
-def test_numbers_that_no_cluster_has_do_no_harm(whole):
+def test_impossibly_large_numbers_do_no_harm(whole):
     strange = entry("k", size=2**64, copies=2**63)
     index = apply(KeyIndex(), KeysListed((strange,), complete=True) if whole else KeyStored(strange))
     apply(index, KeyRemoved("k", 2))

@@ -1,4 +1,4 @@
-"""What a terminal gets for a picture, or for the part of it that is on screen."""
+"""The escape sequences that a terminal receives for an image, or for its visible part."""
 
 import base64
 import io
@@ -89,7 +89,7 @@ def test_kitty_gets_a_picture_once_and_forgets_old_ones():
     assert graphics.drawn(texts[0]) == re.sub("[^\n]", " ", texts[0]), "what is forgotten is blank"
 
 
-def test_in_tmux_commands_are_for_the_terminal_outside():
+def test_in_tmux_commands_are_passed_through_to_the_terminal():
     graphics = Graphics("kitty", CELL, in_tmux=True)
     written = graphics.drawn("\n".join(graphics.place(quartered(), 20, 10)))
     assert re.findall("(?s)\x1b_G", re.sub("\x1bPtmux;(\x1b\x1b|[^\x1b])*\x1b\\\\", "", written)) == []

@@ -1,6 +1,6 @@
 """Keys are removed, renamed, restored and compared.
 
-An undo brings back exactly what was there, and leaves alone what somebody else has stored since.
+An undo restores exactly the previous state, and never overwrites what another client has stored since.
 """
 
 import asyncio
@@ -86,13 +86,13 @@ async def test_undoing_a_deletion_restores_the_deleted_file_and_no_later_one(bri
     await bridge.steps.undo()
     assert now(source) == {"report": 1}
     await bridge.files.remove(["report"])
-    put(source, report=3)  # somebody else stores another one, and deletes it again
+    put(source, report=3)  # another client stores another one, and deletes it again
     source.cluster.remove("report")
     await bridge.steps.undo()
     assert now(source) == {"report": 1}
 
 
-async def test_all_steps_on_the_same_names_are_undone_and_done_again(bridge, source):
+async def test_all_steps_on_the_same_names_are_undone_and_redone(bridge, source):
     put(source, a=1, z=2, t=3)
     states = [now(source)]
     for change in (
@@ -116,16 +116,16 @@ async def test_all_steps_on_the_same_names_are_undone_and_done_again(bridge, sou
             assert now(source) == state, said(bridge)
 
 
-async def test_a_store_is_not_undone_if_another_client_has_changed_the_file_since(bridge, source):
+async def test_an_upload_is_not_undone_if_another_client_has_changed_the_file_since(bridge, source):
     put(source, a=1, gone=1)
     stored(bridge, source, "a")
     put(source, a=2)
     await bridge.steps.undo()
-    assert said(bridge) == "The store of a was not undone: a was changed since then and stays as it is"
+    assert said(bridge) == "The upload of a was not undone: a has changed since then and was skipped"
     stored(bridge, source, "gone")
     source.cluster.remove("gone")
     await bridge.steps.undo()
-    assert said(bridge) == "The store of gone needs no change: all is already as it would be"
+    assert said(bridge) == "The upload of gone needs no change: its keys are already in the intended state"
     assert (now(source), bridge.steps.next_undo()) == ({"a": 2}, ())
 
 
@@ -141,7 +141,7 @@ async def test_what_is_stored_at_the_moment_of_an_undo_stays(did, bridge, source
     take(monkeypatch, source, "b")
     await bridge.steps.undo()
     assert now(source) == {"a": 1, "b": 9, "other": 5}
-    assert "in part: b was changed since then and stays as it is" in said(bridge)
+    assert "in part: b has changed since then and was skipped" in said(bridge)
 
 
 @pytest.mark.parametrize(
@@ -154,7 +154,7 @@ async def test_a_moved_file_keeps_a_name_if_one_is_taken_at_the_moment_of_an_und
     await bridge.files.transfer_keys({"b": ("a", ["a"])}, moves=True)
     take(monkeypatch, source, taken)
     await bridge.steps.undo()
-    assert said(bridge) == f"{text}: {taken} was changed since then and stays as it is"
+    assert said(bridge) == f"{text}: {taken} has changed since then and was skipped"
     assert now(source) == {"a": 1, "b": 1} | {taken: 9}
     assert bridge.steps.next_redo() is None, "it would remove a, which may be the only name of the moved file"
 
@@ -164,11 +164,11 @@ async def test_a_move_is_not_undone_over_newer_files(bridge, source):
     await bridge.files.transfer_keys({f"new {key}": (key, [key]) for key in now(source)}, moves=True)
     put(source, **{"taken": 7, "new changed": 7})
     await bridge.steps.undo()
-    assert "Undid the move of 3 keys, in part: new changed and taken were changed since then" in said(bridge)
+    assert "Undid the move of 3 keys, in part: new changed and taken have changed since then" in said(bridge)
     assert now(source) == {"moved": 1, "new changed": 7, "new taken": 2, "taken": 7}
 
 
-async def test_a_step_whose_keys_were_deleted_for_ever_is_given_up(bridge, source):
+async def test_a_step_whose_keys_were_deleted_permanently_is_dropped(bridge, source):
     put(source, a=1, b=2)
     await bridge.files.remove(["a"])
     await bridge.files.remove(["b"])
@@ -179,9 +179,7 @@ async def test_a_step_whose_keys_were_deleted_for_ever_is_given_up(bridge, sourc
     assert now(source) == {"a": 1}
 
 
-async def test_a_repeated_undo_does_not_take_the_file_of_somebody_else_for_the_restored_one(
-    bridge, source, monkeypatch
-):
+async def test_a_repeated_undo_does_not_mistake_another_clients_file_for_the_restored_one(bridge, source, monkeypatch):
     put(source, k=1)
     await bridge.files.remove(["k"])
     with monkeypatch.context() as patch:
@@ -189,11 +187,11 @@ async def test_a_repeated_undo_does_not_take_the_file_of_somebody_else_for_the_r
         await bridge.steps.undo()
     put(source, k=2)
     await bridge.steps.undo()
-    assert said(bridge) == "The deletion of k was not undone: k was changed since then and stays as it is"
+    assert said(bridge) == "The deletion of k was not undone: k has changed since then and was skipped"
     assert now(source) == {"k": 2}
 
 
-async def test_only_the_step_that_was_asked_about_is_done_again(bridge, source):
+async def test_only_the_step_that_was_confirmed_is_redone(bridge, source):
     put(source, a=1, b=2)
     await bridge.files.remove(["b"])
     await bridge.files.remove(["a"])
@@ -202,7 +200,7 @@ async def test_only_the_step_that_was_asked_about_is_done_again(bridge, source):
     await bridge.steps.undo()
     await bridge.steps.redo(asked)
     assert now(source) == {"a": 1, "b": 2}
-    assert "The deletion of a was not done again" in said(bridge)
+    assert "The deletion of a was not redone" in said(bridge)
     await bridge.files.transfer_keys({"c": ("a", ["a"])}, moves=False)  # now there is nothing to do again
     await bridge.steps.redo(asked)
     assert now(source) == {"a": 1, "b": 2, "c": 1}
@@ -228,7 +226,7 @@ async def test_an_undo_brings_back_no_older_version_if_the_right_one_is_no_longe
 
 @pytest.mark.parametrize("happened", [True, False])
 @pytest.mark.parametrize("presses", ["zZ", "zzZZ", "zZzz"])
-async def test_a_moved_file_keeps_a_name_after_an_undo_whose_answer_was_lost(
+async def test_a_moved_file_keeps_a_name_after_an_undo_whose_response_was_lost(
     presses, happened, bridge, source, monkeypatch
 ):
     mark_removed = unanswered(GeneratedClient.mark_removed if happened else None)
@@ -262,7 +260,7 @@ async def test_a_move_whose_outcome_is_unknown_is_undone_and_no_earlier_step(hap
 
 
 @pytest.mark.parametrize("did", ["copied", "restored"])
-async def test_it_is_said_that_the_outcome_of_a_copy_or_restore_is_unknown(did, bridge, source, monkeypatch):
+async def test_an_unknown_outcome_of_a_copy_or_restore_is_reported(did, bridge, source, monkeypatch):
     put(source, a=1)
     for name in ("copy", "restore"):
         monkeypatch.setattr(GeneratedClient, name, unanswered())
@@ -273,18 +271,18 @@ async def test_it_is_said_that_the_outcome_of_a_copy_or_restore_is_unknown(did, 
     assert said(bridge).startswith(f"It is not known whether a was {did}")
 
 
-async def test_a_removal_whose_answer_is_lost_can_be_undone(bridge, source, monkeypatch):
+async def test_a_removal_whose_response_is_lost_can_be_undone(bridge, source, monkeypatch):
     put(source, a=1, b=2)
     remove = GeneratedClient.remove
     monkeypatch.setattr(GeneratedClient, "remove", unanswered(lambda client, keys: remove(client, keys[:1])))
     await bridge.files.remove(["a", "b"])
     assert now(source) == {"b": 2}
-    assert said(bridge).startswith("It is not known whether a and b were removed; z restores")
+    assert said(bridge).startswith("It is not known whether a and b were removed; z undoes")
     await bridge.steps.undo()
     assert (now(source), bridge.steps.next_undo()) == ({"a": 1, "b": 2}, ())
 
 
-async def test_a_restored_version_whose_answer_was_lost_does_not_stop_the_undo_before(bridge, source, monkeypatch):
+async def test_a_restored_version_whose_response_was_lost_does_not_stop_the_undo_before(bridge, source, monkeypatch):
     def same_for_same_size(key, version):
         return next(str(entry.size) for entry in source.cluster.past.of(key) if entry.version == version)
 

@@ -1,4 +1,4 @@
-"""How versions are drawn."""
+"""How the comparison of two versions is rendered."""
 
 import pytest
 
@@ -23,14 +23,14 @@ def test_changes_of_a_text_are_shown_line_by_line():
 
 def test_equal_contents_are_reported_as_equal():
     same = version_of(7, 10, 2000.0, digest=OLD.hash)
-    assert "The same content" in said(compare("k", OLD, b"x", same, b"x"))
+    assert "The contents are identical" in said(compare("k", OLD, b"x", same, b"x"))
 
 
 @pytest.mark.parametrize(
     ("before", "after", "why"),
     [(b"\xff\xfe", b"x", "not text"), (b"a\0b", b"x", "not text"), (None, b"x", "longer than")],
 )
-def test_binary_or_long_contents_are_compared_by_size_and_date(before, after, why):
+def test_binary_or_long_contents_are_compared_by_size_and_time(before, after, why):
     found = compare("k", OLD, before, NEW, after)
     assert found.text is None
     assert why in said(found)

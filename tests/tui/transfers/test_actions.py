@@ -22,7 +22,7 @@ async def begin(drive: Drive, folder: Path) -> None:
     await drive.sees("%")
 
 
-async def test_a_store_shows_synced_bytes_and_details_and_continues_after_a_pause(tmp_path, drive):
+async def test_an_upload_shows_durable_bytes_and_details_and_continues_after_a_pause(tmp_path, drive):
     await begin(drive, tmp_path)
     await drive.until(lambda: "▰▬" in drive.text and "▬▭" in drive.text)
     await drive.press("enter")
@@ -40,15 +40,15 @@ async def test_a_store_shows_synced_bytes_and_details_and_continues_after_a_paus
 async def test_a_failed_transfer_keeps_its_reason_and_can_be_retried_once(tmp_path, drive):
     await begin(drive, tmp_path)
     (transfer,) = drive.cluster.transfers.values()
-    transfer.fails = "1 of 2 needed copies could be made: n4: no room. What arrived is kept"
+    transfer.fails = "1 of 2 needed copies could be made: n4: no room. Uploaded data is kept"
     await drive.until(lambda: "✖ failed after" in drive.text)
     await drive.press("enter")
-    await drive.sees("What arrived is kept")
+    await drive.sees("Uploaded data is kept")
     assert "big.raw" not in drive.cluster.keys
     await drive.press("escape", "R")
     await drive.until(lambda: "✓ stored" in drive.text, seconds=0.5)
     await drive.press("R")
-    assert "Only what failed" in drive.message
+    assert "failed or cancelled transfers can be retried" in drive.message
 
 
 async def test_a_transfer_that_is_under_way_is_selected_and_can_be_cancelled_and_retried(tmp_path, drive):
@@ -96,7 +96,7 @@ async def test_a_prioritised_transfer_runs_next_and_shows_it(tmp_path, drive):
     assert [call.args[0] for call in store.call_args_list] == ["y", "many/4", "x"]
     await drive.until(lambda: "many/4" in drive.cluster.keys)
     await drive.press("g", "less_than_sign")
-    assert "None of its files is waiting" in drive.message or "No running" in drive.message
+    assert "No file is waiting" in drive.message or "No running" in drive.message
 
 
 async def test_marked_transfers_are_deprioritised_and_cancelled_together(tmp_path, drive):
@@ -146,7 +146,7 @@ async def test_in_a_browser_r_downloads_the_file_without_a_dialog_and_leaves_non
     await drive.until(lambda: not file.parent.exists())
     key, file = await retrieve(drive, downloads)
     drive.app.post_message(DeliveryFailed(key, OSError()))
-    await drive.sees("did not take the download")
+    await drive.sees("did not accept the download")
     await drive.until(lambda: not file.parent.exists())
     refused = mock.AsyncMock(side_effect=SourceError("chunk 112 is held by no node"))
     monkeypatch.setattr(GeneratedClient, "retrieve_path", refused)
@@ -163,7 +163,7 @@ def opened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     async def open_file(path: str) -> None:
         if not Path(path).exists():
-            raise SourceError("it no longer exists")
+            raise SourceError("the file no longer exists")
         paths.append(path)
 
     monkeypatch.setattr(open_with, "open_file", open_file)
@@ -197,7 +197,7 @@ async def test_enter_opens_a_retrieved_file_but_a_program_only_after_a_question(
     await drive.until(lambda: len(opened) == 3)
     path.unlink()
     await drive.press("enter")
-    await drive.sees("Not opened: it no longer exists")
+    await drive.sees("Not opened: the file no longer exists")
     await drive.press("at")
     await drive.sees(f"{open_with.program()} ")
 
@@ -213,5 +213,5 @@ async def test_only_files_on_this_machine_are_opened_and_none_in_a_browser(tmp_p
         await drive.press("5")
         assert "enter Open" not in drive.text
         drive.app.transfers.open_retrieved()
-        await drive.sees("files are downloads")
+        await drive.sees("from the browser's downloads")
     assert not opened

@@ -1,4 +1,4 @@
-"""Dropped files, however the terminal delivers them, and small ones that are stored at once."""
+"""Dropped files, however the terminal delivers them, and instant uploads of small ones."""
 
 import asyncio
 import time
@@ -20,7 +20,7 @@ async def test_pastes_are_one_drop_and_a_later_one_is_added_unless_another_dialo
     await drive.paste(f"{folder}/a b.raw ")
     await drive.paste(f"{folder}/sub/c.raw ")
     await drive.sees("2 files")
-    assert "2 places" in drive.text
+    assert "2 paths" in drive.text
     await drive.press("escape")
     await drive.paste(f"{folder}/a b.raw\n")
     await drive.sees("1 file")
@@ -49,7 +49,7 @@ async def test_a_path_typed_by_the_terminal_is_one_drop_and_no_command_even_if_t
     assert len(drive.app.screen_stack) == 2
 
 
-async def test_a_text_that_arrives_at_once_and_names_no_file_does_nothing(drive):
+async def test_a_text_that_arrives_as_a_burst_and_names_no_file_does_nothing(drive):
     for text in ("'/qKtaSsr/4/5/6'", "/qKtaSsr/4\r/5/6"):
         await drive.burst(text)
         await drive.sees(f"Not a file on this machine: {text[:10]}")
@@ -106,33 +106,33 @@ async def test_keys_for_views_and_the_command_line_are_not_delayed(monkeypatch, 
     assert len(drive.app.screen_stack) == 2
 
 
-async def test_a_small_dropped_file_is_stored_at_once_unless_its_key_exists_and_can_be_undone(tmp_path, drive):
+async def test_a_small_dropped_file_is_stored_immediately_unless_its_key_exists_and_can_be_undone(tmp_path, drive):
     path = tmp_path / "note.md"
     path.write_text("x" * 100)
     for line, said in (
-        ("drop perhaps", "not 'perhaps'"),
-        ("drop", "Every drop asks first"),
-        ("drop instant", "stored at once when dropped; z undoes it"),
+        ("drop perhaps", "Unknown mode 'perhaps'"),
+        ("drop", "Every dropped file needs confirmation"),
+        ("drop instant", "stored as soon as it is dropped; z undoes it"),
     ):
         await drive.command(line)
         await drive.sees(said)
     await drive.paste(str(path))
-    await drive.sees("Storing note.md at once")
+    await drive.sees("Storing note.md now")
     await drive.sees("note.md is stored; z undoes it")
     await drive.until(lambda: "note.md" in drive.app.bridge.keys.entries)
     await drive.paste(str(path))
     await drive.sees("1 key exists")
     await drive.press("escape", "z")
-    await drive.sees("Undid the store of note.md; Z does it again")
+    await drive.sees("Undid the upload of note.md; Z redoes it")
     assert "note.md" not in drive.cluster.keys
 
 
-async def test_undo_during_a_quick_store_cancels_it(tmp_path, drive):
+async def test_undo_during_an_instant_upload_cancels_it(tmp_path, drive):
     with (tmp_path / "big.raw").open("wb") as file:
         file.truncate(AT_ONCE_BYTES - 1)
     await drive.command("drop instant")
     await drive.paste(str(tmp_path / "big.raw"))
-    await drive.sees("Storing big.raw at once")
+    await drive.sees("Storing big.raw now")
     await drive.until(lambda: bool(drive.cluster.transfers))
     await drive.press("z")
     await drive.sees("Cancelled before it was stored")
@@ -143,7 +143,7 @@ async def test_undo_during_a_quick_store_cancels_it(tmp_path, drive):
 
 
 @pytest.mark.parametrize("held", [False, True], ids=["picture moves", "picture is held"])
-async def test_undo_after_all_bytes_were_sent_waits_for_the_store(held, tmp_path, monkeypatch, drive):
+async def test_undo_after_all_bytes_were_sent_waits_for_the_upload(held, tmp_path, monkeypatch, drive):
     (tmp_path / "note.md").write_text("x" * 100)
     confirmed = asyncio.Event()
     store = drive.app.bridge.source.store_one
@@ -156,14 +156,14 @@ async def test_undo_after_all_bytes_were_sent_waits_for_the_store(held, tmp_path
     monkeypatch.setattr(drive.app.bridge.source, "store_one", slow)
     await drive.command("drop instant")
     await drive.paste(str(tmp_path / "note.md"))
-    await drive.sees("Storing note.md at once")
+    await drive.sees("Storing note.md now")
     await drive.until(lambda: any(t.done_bytes == 100 for t in drive.app.bridge.transfers.values()))
     if held:
         drive.app.bridge.freeze()
     await drive.press("z")
     await drive.sees("removed as soon as it is stored")
     confirmed.set()
-    await drive.sees("Undid the store of note.md")
+    await drive.sees("Undid the upload of note.md")
     assert "note.md" not in drive.cluster.keys
 
 

@@ -46,10 +46,10 @@ def test_events_about_ended_or_unknown_transfers_change_nothing():
         assert state.after(book, TransferEnded(name, TransferState.DONE), 10.0) == book
 
 
-def test_a_report_about_an_own_transfer_adds_synced_bytes_but_no_row():
+def test_a_report_about_an_own_transfer_adds_durable_bytes_but_no_row():
     book = state.reported(own(), "n1", told(key="photos/b"), 1.0)
-    assert one(book).heard.chunks == {"a": 1}
-    assert (one(book).heard.safe_bytes, one(book).safe_bytes) == (10, 0), "no more is safe than has left"
+    assert one(book).node_progress.chunks == {"a": 1}
+    assert (one(book).node_progress.safe_bytes, one(book).safe_bytes) == (10, 0), "no more is safe than has left"
     book = state.after(book, TransferAdvanced("own/1", 400, 1, stored_bytes=300), 2.0)
     assert one(book).safe_bytes == 300
     assert one(book).own
@@ -166,9 +166,9 @@ def test_the_mean_rate_of_a_paused_transfer_counts_from_its_continuation():
 
 
 def test_a_priority_is_described_by_its_effect():
-    assert priority_words("x", 2) == "x goes before others (+2); files that are moving continue"
+    assert priority_words("x", 2) == "x goes before others (+2); running files continue"
     assert priority_words("x", 0) == "x goes in the default order"
-    assert priority_words("They", -1, many=True) == "They go after others (-1); files that are moving continue"
+    assert priority_words("They", -1, many=True) == "They go after others (-1); running files continue"
 
 
 def test_every_transfer_is_in_one_tab_besides_all_and_tabs_can_be_cycled():

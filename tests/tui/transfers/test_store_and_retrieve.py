@@ -38,7 +38,7 @@ async def test_files_with_unchanged_content_are_skipped(tmp_path, drive):
     await drive.paste(str(folder))
     await drive.sees("2 keys exist: new versions if changed")
     await drive.press("enter")
-    await drive.sees("Stored pics/ (3 files); 2 had the same content already")
+    await drive.sees("Stored pics/ (3 files); 2 already had the same content")
 
 
 async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
@@ -59,7 +59,7 @@ async def test_the_next_run_suggests_the_last_target_folder(tmp_path):
     shutil.rmtree(folder)
     folder.write_text("a file now")
     async with dashboard(state=state) as drive:
-        await drive.sees("is no longer a folder")
+        await drive.sees("is no longer a directory")
         assert drive.app.transfers.downloads == downloads()
         assert drive.app.preferences.remembered.place == f"{folder}/", "it may be there again the next time"
 
@@ -81,7 +81,7 @@ async def test_storing_is_disabled_while_most_nodes_are_down():
             drive.cluster.kill(name)
         await drive.until(lambda: not drive.app.bridge.view.can_store)
         await drive.press("s")
-        assert "Too few nodes answer each other" in drive.message
+        assert "Too few nodes are connected" in drive.message
         assert len(drive.app.screen_stack) == 1
 
 

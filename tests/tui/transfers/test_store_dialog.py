@@ -1,4 +1,4 @@
-"""What is about to be stored."""
+"""The upload dialog: choosing files, keys and exclude patterns."""
 
 import asyncio
 import threading
@@ -56,7 +56,7 @@ async def test_a_dropped_folder_is_summarised_with_omitted_files():
 
 
 async def test_the_needed_space_follows_the_cluster_while_the_dialog_is_open(monkeypatch):
-    monkeypatch.setattr(store_dialog, "LOOK_AGAIN_S", 0.02)
+    monkeypatch.setattr(store_dialog, "POLL_S", 0.02)
     copies = 2
     async with shown(lambda: dialog_of("/d/pics", room=lambda _: (copies, 1 << 40)), (80, 30)) as dialog:
         await dialog.sees("9.00 MiB x 2 copies = 18.0 MiB of 1.00 TiB free")
@@ -120,13 +120,13 @@ async def test_files_can_be_excluded_and_included_again():
     async with shown(lambda: dialog_of("/d/pics"), (80, 34)) as dialog:
         await dialog.sees("9 files")
         await dialog.press("ctrl+l")
-        await dialog.sees("What is stored")
+        await dialog.sees("Files to store")
         await dialog.press("asterisk", "escape")
         await dialog.sees("9 files, 9.00 MiB")
         await dialog.press("ctrl+l", "space", "enter")
         await dialog.sees("8 files, 8.00 MiB")
         await dialog.press("ctrl+l", "asterisk", "space", "enter")
-        await dialog.sees("all files are left out")
+        await dialog.sees("all files are excluded")
         await dialog.press("enter")
         assert dialog.app.answers == []
 
@@ -155,7 +155,7 @@ async def test_files_are_left_out_by_patterns():
         await dialog.write("00.raw '01.raw'")
         await dialog.press("enter")
         await dialog.sees("7 files")
-        assert "ctrl+g [caches too]" in dialog.text
+        assert "ctrl+g [with caches]" in dialog.text
         await dialog.press("ctrl+g")
         await dialog.sees("6 files")
         await dialog.press("enter")

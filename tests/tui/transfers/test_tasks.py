@@ -1,4 +1,4 @@
-"""Storing and retrieving: turns, pauses, failures."""
+"""Running uploads and downloads: slots, priorities, pauses and failures."""
 
 import asyncio
 from pathlib import Path
@@ -66,7 +66,7 @@ async def test_an_existing_file_is_kept_skipped_or_replaced(world, tmp_path):
         bridge.pump()
         assert [*bridge.transfers.values()][-1].state is state
     assert out.read_text() == (tmp_path / "x-2.md").read_text() == "hello"
-    assert [*bridge.log.lines.values()][-1].text.endswith("replacing what was there")
+    assert [*bridge.log.lines.values()][-1].text.endswith("replacing the existing file")
 
 
 async def test_a_folder_is_retrieved_also_by_a_dashboard_that_only_reads(world, tmp_path):
@@ -100,13 +100,13 @@ async def test_a_file_that_cannot_be_retrieved_says_why_and_what_to_do(world, tm
     bridge.pump()
     (failed,) = bridge.transfers.values()
     assert failed.text.startswith("no such key: 'nothing'")
-    assert failed.text.endswith("It was removed meanwhile. Nothing was written")
+    assert failed.text.endswith("The key has been removed. Nothing was written")
 
 
 FILES = [ToStore(f"/d/{name}", name, 10) for name in "abcd"]
 
 
-def test_a_tally_counts_files_and_never_goes_back():
+def test_upload_progress_counts_files_and_never_decreases():
     told: list[tuple[int, int, int]] = []
     tally = StoreTally(FILES, [ToStore("/d", "folder", 0)], lambda *through: told.append(through), no_turn, {})
     assert len(tally.begin()) == 5
@@ -213,7 +213,7 @@ async def test_a_priority_given_while_waiting_decides_the_next_transfer_and_else
     assert waiters.had == ["a", "d", "c", "e", "b"]
 
 
-async def test_a_cancelled_waiting_transfer_takes_no_turn():
+async def test_a_cancelled_waiting_transfer_takes_no_slot():
     waiters = Waiters(1)
     await waiters.come("a", "b", "c")
     waiters.tasks["b"].cancel()
@@ -221,7 +221,7 @@ async def test_a_cancelled_waiting_transfer_takes_no_turn():
     assert waiters.had == ["a", "c"]
 
 
-async def test_the_turn_of_a_transfer_cancelled_at_that_moment_goes_to_the_next():
+async def test_the_slot_of_a_transfer_cancelled_as_it_is_granted_goes_to_the_next():
     waiters = Waiters(1)
     async with waiters.turns.turn(lambda: 0):
         await waiters.come("b", "c")
@@ -236,20 +236,24 @@ ID, CHUNK = "ab" * 32, "cd" * 32
 @pytest.mark.parametrize(
     ("advice", "error", "said"),
     [
-        (STORE, NotEnoughCopies(2, 1, {ID: "its disk is full"}), ("1 of 2", "n2: its disk", "What arrived is kept")),
+        (STORE, NotEnoughCopies(2, 1, {ID: "its disk is full"}), ("1 of 2", "n2: its disk", "Uploaded data is kept")),
         (STORE, NoMajority([ID]), ("unreachable: n2", "R sends only what is missing")),
         (STORE, StoreFull("/data is full"), ("/data is full", "R sends")),
         (STORE, PeerUnreachable(ID, "the link broke"), ("n2: the link broke", "R sends")),
         (STORE, FileUnusable("/a.raw", "Permission denied"), ("/a.raw: Permission denied", "fix the cause")),
-        (STORE, OutcomeUnknown("00ff"), ("not known", "Look for it in Keys")),
+        (STORE, OutcomeUnknown("00ff"), ("not known", "Check in Keys")),
         (STORE, Cancelled("somebody else cancelled it"), ("somebody else cancelled it",)),
-        (RETRIEVE, KeyNotFound("a"), ("'a'", "removed meanwhile", "Nothing was written")),
+        (RETRIEVE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
         (RETRIEVE, VersionNotFound("a", 3), ("no version 3", "h shows")),
         (RETRIEVE, ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"), (CHUNK[:12], "damaged", "(n2)", "Nothing was")),
         (RETRIEVE, ChunkNotFound(CHUNK), (CHUNK[:12], "held by no node", "h has older versions")),
         (RETRIEVE, IntegrityError("it does not hash to b3"), ("does not hash", "R retrieves it again")),
-        (RETRIEVE, FileUnusable("/dl", "Read-only file system"), ("/dl: Read-only", "r for another place")),
-        (RETRIEVE, PeerUnreachable(ID, f"chunk {CHUNK[:12]} is on no reachable node"), ("n2", "What arrived is kept")),
+        (RETRIEVE, FileUnusable("/dl", "Read-only file system"), ("/dl: Read-only", "r for another destination")),
+        (
+            RETRIEVE,
+            PeerUnreachable(ID, f"chunk {CHUNK[:12]} is on no reachable node"),
+            ("n2", "Downloaded data is kept"),
+        ),
     ],
 )
 def test_a_failure_names_node_and_chunk_briefly_and_says_what_to_do(advice, error, said):

@@ -1,4 +1,4 @@
-"""Private folders, and what killed processes leave of them."""
+"""Private temporary directories, and cleaning up those that killed processes leave behind."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Which keys files get, and what is wrong with them."""
+"""Upload plans: the keys that files get, and the problems that prevent an upload."""
 
 import pytest
 
@@ -94,7 +94,7 @@ def test_only_a_single_small_new_file_is_stored_without_a_dialog():
 
 def test_a_plan_for_nothing_or_with_two_files_for_one_key_is_refused():
     assert plan(Scan(("/empty",), ()), "", ()).problem == "there is nothing to store"
-    assert plan(MANY, "", (), left_out={file.path for file in FOLDER}).problem.startswith("all files are left out")
+    assert plan(MANY, "", (), left_out={file.path for file in FOLDER}).problem.startswith("all files are excluded")
     two = Scan(("/x/a", "/y/a"), (Found("/x/a", "a", 1), Found("/y/a", "a", 1)))
     assert "two files" in plan(two, "", ()).problem
 
@@ -156,7 +156,7 @@ def test_effects_on_existing_keys_are_counted(existing, conflict, text):
     ("free_bytes", "texts"),
     [
         (-1, ["size    4 files, 400 B x 3 copies = 1.17 KiB"]),
-        (1199, ["of 1.17 KiB free", "! this will not fit: free space or add a node"]),
+        (1199, ["of 1.17 KiB free", "! this will not fit: free up space or add a node"]),
         (1200, ["of 1.17 KiB free  ! tight"]),
         (1333, ["of 1.30 KiB free  ! tight"]),
         (1334, ["of 1.30 KiB free"]),

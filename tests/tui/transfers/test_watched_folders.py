@@ -1,4 +1,4 @@
-"""Synchronised folders among the transfers."""
+"""Synced folders in the transfer list."""
 
 from dfs_core.client import WatchedFolder
 from dfs_tui.cluster import events
@@ -21,7 +21,7 @@ def test_the_last_change_is_shown_and_a_problem_instead():
     assert "the disk is full" in said(replace(FOLDER, problem="the disk is full"))
 
 
-def test_folders_are_found_as_long_as_their_node_answers():
+def test_folders_are_found_as_long_as_their_node_is_connected():
     told = events.NodeReported("n2", replace(report("n2"), folders=(FOLDER,)))
     view = reduce(healthy(), told, 0.0)
     assert list(watched_folders(view).values()) == [FOLDER]
