@@ -1,1 +1,1 @@
-"""The behaviours that need several nodes: consensus, chunks on holders, files, membership."""
+"""Everything that involves several nodes: consensus, membership, chunk replication, and file uploads and downloads."""

@@ -1,5 +1,6 @@
-"""Events of this node for its watchers, in bounded queues: a slow watcher loses the oldest events and is told how
-many.
+"""Publish this node's events to subscribers.
+
+Each subscriber has a bounded queue. A slow subscriber loses the oldest events and is notified of how many it lost.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _LEVELS = {"info": logging.INFO, "warning": logging.WARNING, "error": logging.ER
 
 
 class Subscription:
-    """The queue of one watcher."""
+    """The bounded event queue of one subscriber."""
 
     def __init__(self, size_max: int) -> None:
         self._events: deque[Message] = deque()
@@ -36,7 +37,7 @@ class Subscription:
         self._wake.set()
 
     async def next(self) -> Message:
-        """The next event; first EventsDropped if some were lost."""
+        """Wait for the next event and return it. If events were dropped, return an EventsDropped message first."""
         while True:
             if self._dropped:
                 count, self._dropped = self._dropped, 0
@@ -48,26 +49,26 @@ class Subscription:
 
 
 class EventBus:
-    """Passes events on to all watchers. Publishing never waits."""
+    """Delivers this node's events to all subscribers. Publishing never blocks."""
 
     def __init__(self, clock: Clock, named: Callable[[str], str] = str) -> None:
-        """`named` replaces the ids of nodes in a text by their names."""
+        """Create the event bus. `name_nodes` replaces the node ids in a text with the nodes' names."""
         self._clock, self.named = clock, named
-        self.past: deque[EventRecorded] = deque(maxlen=EVENTS_KEPT_MAX)  # those recorded last
+        self.past: deque[EventRecorded] = deque(maxlen=EVENTS_KEPT_MAX)  # the latest events from `record`
         self._subscriptions: set[Subscription] = set()
 
     @property
     def watched(self) -> bool:
-        """Whether there is a watcher."""
+        """Whether there is at least one subscriber."""
         return bool(self._subscriptions)
 
     def publish(self, event: Message) -> None:
-        """Pass `event` on to every watcher."""
+        """Queue `event` for every subscriber."""
         for subscription in self._subscriptions:
             subscription.put(event)
 
     def record(self, level: str, text: str) -> None:
-        """Write a line to the node's log and send it to every watcher. `level`: info, warning or error."""
+        """Write `text` to the node's log and publish it as an event. `level` is "info", "warning" or "error"."""
         text = self.named(text)
         _log.log(_LEVELS[level], "%s", text)
         event = EventRecorded(int(self._clock.wall() * 1000), level, text)
@@ -75,7 +76,7 @@ class EventBus:
         self.publish(event)
 
     def subscribe(self) -> Subscription:
-        """Start watching; end it with `unsubscribe`."""
+        """Return a new subscription to all future events. End it with `unsubscribe`."""
         subscription = Subscription(EVENTS_PENDING_MAX)
         self._subscriptions.add(subscription)
         return subscription

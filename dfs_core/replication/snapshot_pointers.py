@@ -1,4 +1,4 @@
-"""The pointers to catalog snapshots that every node keeps."""
+"""Keep pointers to catalog snapshots on every node, so that the cluster can be restored after losing all full nodes."""
 
 from __future__ import annotations
 
@@ -22,24 +22,25 @@ _log = logging.getLogger(__name__)
 RECOVERY_NAME = "recovery"  # in state.sqlite
 
 
-class _Kept(msgspec.Struct):
+class _SavedState(msgspec.Struct):
     epoch: int = 0
     authority: bytes = b""
     pointers: list[bytes] = []
 
 
 class PointerBook:
-    """What one node keeps in case all full nodes are lost: pointers to catalog snapshots, and the recovery authority.
+    """The recovery data that a node keeps in case all full nodes are lost: snapshot pointers and the recovery
+    authority.
 
-    A vault has no secrets and no log. So that vaults alone can restore the cluster, each keeps the newest snapshot
-    pointers, signed by full nodes, and the certificate of the recovery authority. Under that certificate, the owner of
-    the recovery sheet may fetch chunks and send a new member list (`crypto/recovery.py`). The vault itself can decrypt
-    none of it.
+    A vault has neither secrets nor a log. So that the cluster can be restored from vaults alone, each keeps the newest
+    snapshot pointers, signed by full nodes, and the certificate of the recovery authority. That certificate lets the
+    owner of the recovery sheet fetch chunks and send a new member list (`crypto/recovery.py`). The vault itself cannot
+    decrypt any of this.
 
-    A pointer is kept if its signer is a full node on the member list at that time. The authority of a later secret
-    epoch replaces the earlier one, as does one that is sent under the current authority.
+    A pointer is accepted if its signer is a full node in the member list when it arrives. The authority is replaced by
+    one from a later secret epoch, or by one that the current authority sends.
 
-    The constructor blocks; `run` saves changes.
+    The constructor does blocking I/O. `run` saves changes in the background.
     """
 
     def __init__(
@@ -51,46 +52,50 @@ class PointerBook:
         authority_changed: Callable[[bytes], None],
         kept: Callable[[int, int], None],
     ) -> None:
-        """Read what was saved.
+        """Load the saved pointers and recovery authority from `state`.
 
-        `authority_changed(certificate)` is called for each new authority. `kept(snapshot, epoch)` is called
-        with the newest snapshot and the authority's epoch once they are saved.
+        `on_authority_changed(certificate)` is called for each new authority. `on_saved(snapshot, epoch)` is called with
+        the number of the newest snapshot and the authority's epoch, once both are on disk.
         """
         self._state, self._cluster, self._members = state, cluster, members
-        self._authority_changed, self._tell_kept = authority_changed, kept
+        self._on_authority_changed, self._on_saved = authority_changed, kept
         document = state.get(RECOVERY_NAME)
-        found = msgspec.msgpack.decode(document, type=_Kept) if document is not None else _Kept()
+        found = msgspec.msgpack.decode(document, type=_SavedState) if document is not None else _SavedState()
         self.epoch, self.authority = found.epoch, found.authority
         self._pointers = [SnapshotPointer.decode(pointer) for pointer in found.pointers]
         self._saved = self.epoch, self.pointers
         self._dirty = asyncio.Event()
         if self.authority:
             authority_changed(self.authority)
-        members.listen(lambda _: self._tell_saved())
+        members.listen(lambda _: self._report_saved())
 
     @property
     def pointers(self) -> list[SnapshotPointer]:
-        """The known pointers, the newest last."""
+        """The known snapshot pointers, oldest first."""
         return list(self._pointers)
 
     @property
     def newest(self) -> int:
-        """The number of the newest known snapshot; 0: none."""
+        """The number of the newest known snapshot, or 0 if there is none."""
         return self._newest_of(self._pointers)
 
     def _newest_of(self, pointers: Sequence[SnapshotPointer]) -> int:
-        """After a recovery, snapshots get numbers that lost ones had, so only those of the log's generation count."""
+        """Return the highest snapshot number among the `pointers` of the log's current generation, or 0 if there is
+        none.
+
+        Other generations are ignored because snapshot numbers are reused after a recovery.
+        """
         generation = self._members.known.generation
         return max((pointer.number for pointer in pointers if pointer.generation == generation), default=0)
 
     def to_share(self) -> ShareRecovery:
-        """Everything, as a message to peers."""
+        """Return a message for peers that contains the recovery authority and all known pointers."""
         return ShareRecovery(self.epoch, self.authority, [pointer.encode() for pointer in self._pointers])
 
     def receive(self, message: ShareRecovery, *, own_catalog: bool) -> None:
-        """Take over what is newer in a message of a full node. With `own_catalog`, the authority comes from the catalog
-        instead.
+        """Merge newer pointers and a newer recovery authority from a full node's `message`.
 
+        With `own_catalog`, the message's authority is ignored, because this node takes it from its own catalog.
         Malformed and forged pointers are logged and ignored.
         """
         if not own_catalog and message.epoch > self.epoch:
@@ -105,18 +110,18 @@ class PointerBook:
                 _log.warning("ignored a pointer to a snapshot: %s", error)
 
     def add(self, pointer: SnapshotPointer) -> None:
-        """Keep a pointer if it is among the newest. InvalidInput: it is of another cluster, or its signer is no full
-        node.
+        """Add `pointer` if it is among the newest `SNAPSHOTS_KEPT` pointers.
 
-        Of two pointers to the same snapshot, the first stays unless its signer was removed.
+        Of two pointers to the same snapshot, the first is kept unless its signer has been removed from the cluster.
+        Raises InvalidInput if the pointer belongs to another cluster or its signer is not a full node.
         """
         if pointer.cluster != self._cluster:
             raise InvalidInput("it belongs to another cluster")
-        if not self._listed(pointer):
+        if not self._signer_is_full_node(pointer):
             raise InvalidInput(f"its signer {pointer.node.short} is not a full node of this cluster")
         others = [known for known in self._pointers if known.rank != pointer.rank]
         same = [known for known in self._pointers if known.rank == pointer.rank]
-        if same and self._listed(same[0]):
+        if same and self._signer_is_full_node(same[0]):
             return
         kept = sorted([*others, pointer], key=lambda each: each.rank)[-SNAPSHOTS_KEPT:]
         if pointer in kept:
@@ -124,10 +129,10 @@ class PointerBook:
             self._dirty.set()
 
     def lacks(self, rank: tuple[int, int, int]) -> bool:
-        """Whether no pointer of this rank by a current full node is known."""
-        return not any(known.rank == rank and self._listed(known) for known in self._pointers)
+        """Return True unless a pointer with this `rank` is known whose signer is still a full node."""
+        return not any(known.rank == rank and self._signer_is_full_node(known) for known in self._pointers)
 
-    def _listed(self, pointer: SnapshotPointer) -> bool:
+    def _signer_is_full_node(self, pointer: SnapshotPointer) -> bool:
         member = self._members.member(pointer.node)
         return member is not None and member.holds_secrets
 
@@ -141,27 +146,27 @@ class PointerBook:
             _log.warning("ignored a new recovery authority: %s", error)
             return
         self.epoch, self.authority = epoch, certificate
-        self._authority_changed(certificate)
+        self._on_authority_changed(certificate)
         self._dirty.set()
 
     async def run(self) -> None:
-        """Save changes, until cancelled."""
+        """Save the pointers and the authority whenever they change, until cancelled."""
         while True:
             await self._dirty.wait()
             self._dirty.clear()
             try:
                 await self.keep()
-            except DfsError as error:  # after a full disk, peers send again what was not saved
-                _log.warning("pointers to snapshots were not saved: %s", error)
+            except DfsError as error:  # for example a full disk; peers resend whatever was not saved
+                _log.warning("could not save the pointers to catalog snapshots: %s", error)
 
     async def keep(self) -> None:
-        """Save everything durably. StoreFull, StoreError."""
+        """Durably save the pointers and the authority. Raises StoreFull if the disk is full, or another StoreError."""
         epoch, authority, pointers = self.epoch, self.authority, self.pointers
-        kept = _Kept(epoch, authority, [pointer.encode() for pointer in pointers])
-        await asyncio.to_thread(self._state.put, RECOVERY_NAME, msgspec.msgpack.encode(kept))
+        saved = _SavedState(epoch, authority, [pointer.encode() for pointer in pointers])
+        await asyncio.to_thread(self._state.put, RECOVERY_NAME, msgspec.msgpack.encode(saved))
         self._saved = epoch, pointers
-        self._tell_saved()
+        self._report_saved()
 
-    def _tell_saved(self) -> None:
+    def _report_saved(self) -> None:
         epoch, pointers = self._saved
-        self._tell_kept(self._newest_of(pointers), epoch)
+        self._on_saved(self._newest_of(pointers), epoch)

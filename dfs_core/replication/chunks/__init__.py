@@ -1,1 +1,1 @@
-"""Encrypted chunks on their holders: sending, fetching, counting, checking and deleting copies."""
+"""Encrypted chunks across the cluster: sending, fetching, counting, verifying and deleting their copies."""

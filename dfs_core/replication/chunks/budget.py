@@ -1,4 +1,4 @@
-"""Limits for memory and for repair bandwidth."""
+"""Limit the memory that chunks in transit occupy on a node, and the bandwidth that repair uses."""
 
 from __future__ import annotations
 
@@ -25,9 +25,11 @@ from dfs_core.model.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Windows:
-    """The bytes of chunks that a node holds at once, for one store, for all stores, for retrieves and for peers.
+    """The sizes of a node's windows, which limit how many bytes of chunk data it holds in memory at a time.
 
-    `hurried`: after this many bytes of a file, copies that the store does not wait for are synced later.
+    There is a limit for each upload, download and peer (singular names), and one for all of each kind together (plural
+    names). Once an upload has read more than `defer_fsync_after` bytes, holders may defer the fsync of copies beyond
+    the write quorum.
     """
 
     store: int = STORE_WINDOW_BYTES
@@ -40,10 +42,10 @@ class Windows:
 
 
 class Budget:
-    """A number of bytes that tasks share in the order of their requests.
+    """A semaphore that counts bytes and grants requests in FIFO order.
 
-    A request that is larger than the budget is granted alone. After an overdraft, nothing is granted until it is
-    returned.
+    A request that exceeds the whole budget is granted once nothing else is in use. After `overdraw`, no request is
+    granted until the excess has been released.
     """
 
     def __init__(self, size_bytes: int) -> None:
@@ -53,11 +55,11 @@ class Budget:
 
     @property
     def used(self) -> int:
-        """The bytes in use."""
+        """The number of bytes that are currently acquired."""
         return self._used
 
     async def take(self, count: int) -> None:
-        """Wait for `count` bytes. After a cancellation nothing is taken."""
+        """Wait until `count` bytes are free and acquire them. If cancelled, nothing is acquired."""
         if not self._waiting and self.fits(count):
             self._used += count
             return
@@ -67,31 +69,32 @@ class Budget:
             await future
         except asyncio.CancelledError:
             if future.done() and not future.cancelled():
-                self.give_back(count)  # it was granted in the same turn of the loop
+                self.give_back(count)  # it was granted in the same iteration of the event loop
             else:
-                self._grant()  # others may have waited for this request
+                self._grant()  # this request may have blocked the ones behind it
             raise
 
     def try_take(self, count: int) -> bool:
-        """Take `count` bytes if they are free and nobody waits. False: nothing is taken."""
+        """Acquire `count` bytes if they are free and no other task is waiting, and return whether that succeeded."""
         if self._waiting or not self.fits(count):
             return False
         self._used += count
         return True
 
     def overdraw(self, count: int) -> None:
-        """Take `count` bytes even if they are not free, for small amounts without which the caller could not
-        continue.
+        """Acquire `count` bytes even if that exceeds the budget.
+
+        Use this only for small amounts without which the caller could not make progress.
         """
         self._used += count
 
     def give_back(self, count: int) -> None:
-        """Return bytes."""
+        """Release `count` bytes, and wake the waiting tasks whose requests now fit."""
         self._used -= count
         self._grant()
 
     def fits(self, count: int) -> bool:
-        """Whether `count` more bytes are free."""
+        """Return whether `count` more bytes fit into the budget. Any amount fits while nothing is in use."""
         return self._used == 0 or self._used + count <= self._size
 
     def _grant(self) -> None:
@@ -106,13 +109,13 @@ class Budget:
 
 
 class Share:
-    """What one user can have of a budget, at most `size_bytes`, so that a slow one delays only itself."""
+    """One consumer's share of a common `Budget`, capped at `size_bytes` so that a slow consumer delays only itself."""
 
     def __init__(self, size_bytes: int, of: Budget) -> None:
         self._own, self._all = Budget(size_bytes), of
 
     async def take(self, count: int) -> None:
-        """Wait for `count` bytes. After a cancellation nothing is taken."""
+        """Wait for `count` bytes in both this share and the common budget. If cancelled, nothing is acquired."""
         await self._own.take(count)
         try:
             await self._all.take(count)
@@ -121,13 +124,13 @@ class Share:
             raise
 
     def give_back(self, count: int) -> None:
-        """Return bytes."""
+        """Release `count` bytes to both this share and the common budget."""
         self._own.give_back(count)
         self._all.give_back(count)
 
 
 class PeerShares:
-    """A budget for peers, of which each has a share."""
+    """A memory budget of `size_bytes` for all peers together, of which each peer may use at most `each_bytes`."""
 
     def __init__(self, size_bytes: int, each_bytes: int) -> None:
         self._all, self._each_bytes = Budget(size_bytes), each_bytes
@@ -140,7 +143,7 @@ class PeerShares:
 
     @asynccontextmanager
     async def taken(self, by: NodeId | None, count: int) -> AsyncIterator[None]:
-        """Use `count` bytes for the peer `by` within the block. Waits until they are free."""
+        """Wait until `count` bytes are free for the peer `by`, and hold them for the duration of the block."""
         share = self._shares.setdefault(by, Share(self._each_bytes, self._all))
         await share.take(count)
         try:
@@ -149,91 +152,100 @@ class PeerShares:
             share.give_back(count)
 
 
-KEPT_S = 2.0  # longer than between two chunks of a peer that stores constantly
+KEPT_S = 2.0  # longer than the gap between two chunks from a peer that uploads continuously
 
 
 def untouched(size: int) -> memoryview:
-    """`size` zeros. The system allocates memory only when they are written, so a stalled sender uses no more than it
-    has sent.
+    """Return a zero-filled buffer of `size` bytes.
+
+    A buffer of 1 MiB or more is backed by physical memory only as it is written, so a stalled sender occupies no more
+    memory than it has sent.
     """
     return memoryview(mmap(-1, size, MAP_PRIVATE | MAP_ANONYMOUS) if size >= MIB else bytearray(size))
 
 
 class Buffers:
-    """Memory for received data, which is reused: allocating and clearing new memory takes a tenth of the time of
-    receiving a chunk. After a pause, all of it is released. `PeerShares` limits the amount.
+    """A pool of reusable buffers for chunk data.
+
+    Allocating and zeroing a new buffer would take a tenth of the time needed to receive a chunk. All buffers are freed
+    once the pool has been idle for `POOL_IDLE_S`. The pool has no size limit of its own; callers limit it with a
+    `Budget` or `PeerShares`.
     """
 
     def __init__(self) -> None:
         self._free: list[memoryview] = []
-        self._lent = 0
+        self._borrowed = 0
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
     def lent(self, size: int) -> Iterator[memoryview]:
-        """`size` bytes with any content, within the block."""
+        """Borrow a buffer of `size` bytes for the duration of the block. It may contain data from an earlier use."""
         buffer = self._free.pop() if self._free else memoryview(b"")
         if len(buffer) < size:
-            buffer = untouched(1 << (size - 1).bit_length())  # so that it also fits slightly larger data
-        self._lent += 1
+            # Rounded up, so that it can be reused for slightly larger data.
+            buffer = untouched(1 << (size - 1).bit_length())
+        self._borrowed += 1
         try:
             yield buffer[:size]
         finally:
-            self._lent -= 1
+            self._borrowed -= 1
             self._free.append(buffer)
-            if not self._lent:
+            if not self._borrowed:
                 if self._timer is not None:
                     self._timer.cancel()
-                self._timer = asyncio.get_running_loop().call_later(KEPT_S, self._give_back)
+                self._timer = asyncio.get_running_loop().call_later(KEPT_S, self._free_if_idle)
 
-    def _give_back(self) -> None:
-        if not self._lent:
+    def _free_if_idle(self) -> None:
+        if not self._borrowed:
             self._free.clear()
 
 
-BURST_S = 1.0  # the longest time for which unused bandwidth is saved
+BURST_S = 1.0  # unused bandwidth accumulates for at most this long
 
-LOOK_S = 0.5  # between checks of the limit while waiting
+LOOK_S = 0.5  # how often a waiting task rereads the limit
 
 
 class Bandwidth:
-    """The bytes that repair may move in a second on this node, for all workers together (a token bucket).
+    """A token bucket that limits the bytes per second that all repair workers of this node transfer together.
 
-    `limit()` is called again while tasks wait, so changes apply at once; 0 or less: no limit. A chunk may be larger
-    than the saved amount: the next one then waits longer, so the average is right.
+    `limit()` returns the rate, or 0 or less for no limit. It is polled while tasks wait, so a change takes effect right
+    away. A chunk may cost more tokens than are available; the next request then waits longer, which keeps the average
+    rate within the limit.
     """
 
     def __init__(self, clock: Clock, limit: Callable[[], int]) -> None:
         self._clock, self._limit = clock, limit
         self._tokens = 0.0
-        self._filled: float | None = None
-        self._turn = asyncio.Lock()
+        self._refilled_at: float | None = None
+        self._lock = asyncio.Lock()
 
     @property
     def limit(self) -> int:
-        """The current limit in bytes per second; 0: none."""
+        """The current limit in bytes per second, or 0 if there is none."""
         return max(0, self._limit())
 
     async def take(self, count: int) -> None:
-        """Wait until `count` more bytes may move, in the order of requests. After a cancellation nothing is taken."""
-        async with self._turn:
+        """Wait until `count` more bytes may be transferred. Requests are served in order; a cancelled one costs
+        nothing.
+        """
+        async with self._lock:
             while (limit := self.limit) > 0:
-                self._fill(limit)
+                self._refill(limit)
                 if self._tokens > 0:
                     self._tokens -= count
                     return
                 await self._clock.sleep(min(-self._tokens / limit + 0.001, LOOK_S))
-            self._filled, self._tokens = None, 0.0
+            self._refilled_at, self._tokens = None, 0.0
 
     def give_back(self, count: int) -> None:
-        """Correct the amount: `count` bytes were not needed (or, if negative, that many more were)."""
-        if self._filled is not None:
+        """Refund `count` bytes that were acquired but not transferred. A negative `count` charges for extra bytes."""
+        if self._refilled_at is not None:
             self._tokens += count
 
-    def _fill(self, limit: int) -> None:
+    def _refill(self, limit: int) -> None:
         now = self._clock.now()
-        if self._filled is None:
+        if self._refilled_at is None:
             self._tokens = limit * BURST_S
         else:
-            self._tokens = min(self._tokens + (now - self._filled) * limit, limit * BURST_S)
-        self._filled = now
+            self._tokens = min(self._tokens + (now - self._refilled_at) * limit, limit * BURST_S)
+        self._refilled_at = now

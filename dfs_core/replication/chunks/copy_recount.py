@@ -1,4 +1,4 @@
-"""Counting the copies of a store's chunks again, after the log refused them."""
+"""Recount and restore the copies of an upload's chunks after it lost a race with garbage collection."""
 
 from __future__ import annotations
 
@@ -12,22 +12,25 @@ from dfs_core.replication.chunks.manager import ChunkManager, OutgoingChunk
 
 
 async def renew(addresses: Sequence[Address], needed: int, *, chunks: ChunkManager, window: Budget) -> int:
-    """Count the copies of these chunks again after the log refused them, because some were condemned meanwhile.
+    """Restore the write quorum of chunks whose commit was rejected because garbage collection condemned some of them.
 
-    Returns the log index for which `needed` copies of each exist. Holders are asked with the newest index. A chunk with
-    too few copies is copied from any node that still has one. `addresses` must be different. At most one chunk more
-    than `window` allows is in memory, since waiting for space could mean waiting for this store. ChunksCondemned: a
-    chunk has no copy left; only the caller can send it again. NotEnoughCopies.
+    Queries all reachable nodes as of the newest deletion record, and replicates each chunk with fewer than `needed`
+    copies from any node that still has it. Returns the log index as of which every chunk has `needed` copies.
+    `addresses` must be distinct.
+
+    This overdraws `window` by at most one chunk instead of waiting, because the calling upload may itself hold the
+    memory. Raises ChunksCondemned if a chunk has no copy left, so that the file must be uploaded again, and
+    NotEnoughCopies if a chunk cannot reach its quorum.
     """
     as_of = chunks.fence.newest
     known = await chunks.held_by(addresses, chunks.reachable(), as_of)
     for address in addresses:
         if sum(address in held for held in known.values()) < needed:
-            await _bring_back(address, known, needed, as_of, chunks=chunks, window=window)
+            await _restore_quorum(address, known, needed, as_of, chunks=chunks, window=window)
     return as_of
 
 
-async def _bring_back(
+async def _restore_quorum(
     address: Address,
     known: Mapping[NodeId, set[Address]],
     needed: int,
@@ -39,12 +42,12 @@ async def _bring_back(
     try:
         data = await chunks.fetch(address)
     except (ChunkNotFound, ChunkCorrupt, PeerError):
-        text = "a chunk that holders had was collected meanwhile; nothing was stored, store it again"
+        text = "garbage collection deleted a chunk during the upload; nothing was stored, store it again"
         raise ChunksCondemned("condemned", text, [str(address)]) from None
     window.overdraw(len(data))
-    parcel = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())
+    chunk = OutgoingChunk(address, memoryview(data), asyncio.get_running_loop().create_future())
     try:
-        await chunks.spread([parcel], known, needed, as_of)
-        await parcel.enough
+        await chunks.spread([chunk], known, needed, as_of)
+        await chunk.enough
     finally:
         window.give_back(len(data))

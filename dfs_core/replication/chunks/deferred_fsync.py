@@ -1,6 +1,6 @@
-"""Copies that nobody waits for: their holders sync them later, so that the others are durable sooner.
+"""Defer the fsync of copies beyond the write quorum, so that the copies an upload waits for become durable sooner.
 
-`Unsynced` is the side of the holder, `LateCopies` that of the sender.
+`DeferredFsyncQueue` runs on the holder that receives such a copy, and `DeferredCopyTracker` on the node that sent it.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from dfs_core.model.ids import Address, NodeId
 from dfs_core.store.base import Buffer, ChunkStore
 from dfs_core.transport.mesh import Mesh
 
-QUIET_S = 0.5  # time without another late copy, after which the disks are considered free
+QUIET_S = 0.5  # the disks are considered idle after this long without a new deferred copy
 
-_SETTLED_AT_ONCE = 8  # chunks in one request, so that each is answered soon
+_SETTLE_BATCH_CHUNKS = 8  # chunks per flush request, few enough for a prompt response
 
 _SETTLE_TIMEOUT_S = 60.0
 
@@ -28,7 +28,11 @@ Came = Callable[[NodeId], None]
 async def ask_held(
     peers: Mesh, node: NodeId, addresses: Sequence[Address], as_of: int, *, settle: bool = False, timeout_s: float
 ) -> list[bool]:
-    """Whether `node` holds each of these chunks. With `settle`, it first syncs those that it has not. PeerError."""
+    """Query `node`, and return for each of `addresses` whether it has a durable copy.
+
+    With `settle`, the node first flushes those of the chunks whose fsync it deferred. Raises PeerError if it does not
+    respond.
+    """
     request = AskChunks(b"".join(address.digest for address in addresses), as_of, settle)
     reply = await peers.call(node, request, timeout_s=timeout_s)
     assert isinstance(reply, ChunksHeld)
@@ -36,108 +40,124 @@ async def ask_held(
 
 
 class Unsynced:
-    """Chunks that were received with `later`, on the side of the holder: written, but not synced yet.
+    """The chunks that this node has written but not yet flushed, because their sender allowed it (`StoreChunk.later`).
 
-    A store waits for W synced copies. Syncing the others at the same time would slow these down, so their holders sync
-    them later, when the sender asks (`LateCopies`) or after UNSYNCED_S. Only then do they count.
+    An upload waits only for a write quorum of durable copies, and flushing the other copies at the same time would slow
+    those down. They are flushed when the sender requests it (`DeferredCopyTracker`) or after UNSYNCED_S, and count as
+    copies only from then on.
     """
 
     def __init__(self, store: ChunkStore) -> None:
         self._store = store
         self._sizes: dict[Address, int] = {}  # oldest first
-        self._syncing: asyncio.Task[None] | None = None
+        self._timer: asyncio.Task[None] | None = None
         self._closed = False
 
     async def take(self, address: Address, data: Buffer) -> Stored:
-        """Store a chunk. Returns whether it is durable."""
+        """Write a chunk and defer its fsync, unless too many bytes are waiting for one already.
+
+        Returns the response for the sender, which states whether the copy is durable.
+        """
         if sum(self._sizes.values()) + len(data) > UNSYNCED_BYTES_MAX:
             return Stored(had=not await self._store.put(address, data))
-        self._note(address, len(data))  # before: a call that is cancelled still stores the chunk
+        self._enqueue(address, len(data))  # before the write, because a cancelled call still stores the chunk
         new = await self._store.put_unsynced(address, data)
         durable = await self._store.has(address)
         if durable:
             self._sizes.pop(address, None)
         else:
-            self._note(address, len(data))  # again: its time may have come before the slow disk had it
+            # again, because the timer may have fired before a slow disk finished the write
+            self._enqueue(address, len(data))
         return Stored(had=not new, durable=durable)
 
-    def _note(self, address: Address, size_bytes: int) -> None:
-        """Sync this chunk later."""
+    def _enqueue(self, address: Address, size_bytes: int) -> None:
+        """Queue the chunk for a later fsync, and start the timer task if it is not running."""
         self._sizes.setdefault(address, size_bytes)
-        # Requests may still come while the node stops.
-        if not self._closed and (self._syncing is None or self._syncing.done()):
-            self._syncing = asyncio.create_task(self._sync_in_time(), name="sync-late")
+        # Requests may still arrive while the node shuts down.
+        if not self._closed and (self._timer is None or self._timer.done()):
+            self._timer = asyncio.create_task(self._fsync_when_due(), name="sync-late")
 
     async def settle(self, addresses: Sequence[Address]) -> None:
-        """Sync these chunks."""
+        """Flush those of `addresses` that are waiting for an fsync."""
         waiting = [address for address in addresses if address in self._sizes]
         if waiting:
             await self._store.settle(waiting)
             for address in waiting:
                 self._sizes.pop(address, None)
 
-    async def _sync_in_time(self) -> None:
+    async def _fsync_when_due(self) -> None:
         while self._sizes:
             due = list(self._sizes)
             await asyncio.sleep(UNSYNCED_S)
             for address in due:
                 try:
                     await self.settle([address])
-                except DfsError:  # the copy is lost: the sender or the next inventory notices
+                except DfsError:  # the copy is lost; the sender or the next inventory will detect that
                     self._sizes.pop(address, None)
 
     async def close(self) -> None:
-        """Stop. Closing the store syncs the rest."""
+        """Stop the fsync timer. The remaining chunks are flushed when the chunk store is closed."""
         self._closed = True
-        if self._syncing is not None:
-            self._syncing.cancel()
-            await asyncio.gather(self._syncing, return_exceptions=True)
+        if self._timer is not None:
+            self._timer.cancel()
+            await asyncio.gather(self._timer, return_exceptions=True)
 
 
 class LateCopies:
-    """The sender's side of `Unsynced`: asks holders to sync copies. Missing ones are queued for their holders."""
+    """Tracks the copies that this node sent with a deferred fsync, and later requests their holders to flush them.
+
+    A copy that its holder does not confirm is reported to `on_missing`, which queues a repair.
+    """
 
     def __init__(self, peers: Mesh, missed: Callable[[Address, NodeId], None]) -> None:
-        self._peers, self._missed = peers, missed
+        self._peers, self._on_missing = peers, missed
         self._expected: dict[tuple[NodeId, Address], tuple[int, Came]] = {}
-        self._asking: asyncio.Task[None] | None = None
+        self._task: asyncio.Task[None] | None = None
 
     def expect(self, node: NodeId, address: Address, as_of: int, came: Came) -> None:
-        """Ask `node` for this copy when the disks are free. `came(node)` is called if it is durable."""
+        """Track a deferred copy on `node`, and request its fsync once the disks are idle.
+
+        `on_durable(node)` is called when the node confirms that the copy is durable.
+        """
         self._expected[node, address] = as_of, came
-        if self._asking is None or self._asking.done():
-            self._asking = asyncio.create_task(self._ask_all(), name="late-copies")
+        if self._task is None or self._task.done():
+            self._task = asyncio.create_task(self._confirm_all(), name="late-copies")
 
     def forget(self, addresses: Container[Address]) -> None:
-        """Nobody needs these chunks any more."""
+        """Stop tracking the deferred copies of these chunks, which are no longer needed."""
         self._expected = {each: value for each, value in self._expected.items() if each[1] not in addresses}
 
     async def settle(self, node: NodeId, address: Address, as_of: int) -> bool:
-        """Ask `node` to sync one copy now. False: it has none. PeerError."""
+        """Request `node` to flush its copy of one chunk now, and return whether it has a durable copy.
+
+        Raises PeerError if the node does not respond.
+        """
         return (await self._settle(node, [address], as_of))[0]
 
     async def _settle(self, node: NodeId, addresses: Sequence[Address], as_of: int) -> list[bool]:
         return await ask_held(self._peers, node, addresses, as_of, settle=True, timeout_s=_SETTLE_TIMEOUT_S)
 
-    async def _ask_all(self) -> None:
+    async def _confirm_all(self) -> None:
         while self._expected:
             await self._until_quiet()
             by_node: dict[NodeId, list[Address]] = {}
             for node, address in self._expected:
                 by_node.setdefault(node, []).append(address)
-            await asyncio.gather(*(self._ask(node, addresses) for node, addresses in by_node.items()))
+            await asyncio.gather(*(self._confirm(node, addresses) for node, addresses in by_node.items()))
 
     async def _until_quiet(self) -> None:
-        """Wait until the disks are free, at most UNSYNCED_S, after which holders sync by themselves."""
+        """Wait until no new deferred copies are being added, or for UNSYNCED_S, after which holders flush them
+        anyway.
+        """
         for _ in range(int(UNSYNCED_S / QUIET_S)):
             count = len(self._expected)
             await asyncio.sleep(QUIET_S)
             if len(self._expected) == count:
                 return
 
-    async def _ask(self, node: NodeId, addresses: Sequence[Address]) -> None:
-        for start in range(0, len(addresses), _SETTLED_AT_ONCE):
-            part = [each for each in addresses[start : start + _SETTLED_AT_ONCE] if (node, each) in self._expected]
+    async def _confirm(self, node: NodeId, addresses: Sequence[Address]) -> None:
+        for start in range(0, len(addresses), _SETTLE_BATCH_CHUNKS):
+            part = [each for each in addresses[start : start + _SETTLE_BATCH_CHUNKS] if (node, each) in self._expected]
             if not part:
                 continue
             try:
@@ -150,13 +170,13 @@ class LateCopies:
                 if is_held:
                     expected[1](node)
                 else:
-                    self._missed(address, node)
+                    self._on_missing(address, node)
 
     async def close(self) -> None:
-        """Stop. Unconfirmed copies are queued, and the next start checks them."""
-        if self._asking is not None:
-            self._asking.cancel()
-            await asyncio.gather(self._asking, return_exceptions=True)
+        """Stop tracking, and queue all unconfirmed copies for repair so that they are checked after the next start."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.gather(self._task, return_exceptions=True)
         for node, address in self._expected:
-            self._missed(address, node)
+            self._on_missing(address, node)
         self._expected.clear()

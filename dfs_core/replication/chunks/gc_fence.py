@@ -1,18 +1,23 @@
-"""Deleting condemned chunks in log order, so that no store relies on a copy that will be deleted.
+"""The GC fence: delete condemned chunks in log order, so that no upload counts a copy that is about to be deleted.
 
-Each holder deletes condemned chunks entry by entry. Its *fence* is the log index up to which this is done; it is
-written to disk afterwards. Requests that count copies name a log index `as_of` and are answered only when the fence has
-reached it. A copy in such an answer can therefore be deleted only by a later entry, and applying compares that one with
-`as_of`. After a crash, the same entry is carried out again, which is harmless because no answer has relied on it.
+Garbage collection condemns chunks with a log entry, which leaves a *deletion record*. Each holder carries out these
+records one by one. Its *fence* is the log index up to which it has done so, and is written to disk after the deletions.
 
-    asked with as_of ──▶ fence < as_of: wait, at most REACH_S, then FenceBehind (this holder counts as unreachable)
-                         fence ≥ as_of: look, store, confirm, answer
+A request that counts copies includes a log index `as_of`, and the holder responds only once its fence has reached that
+index. A copy in such a response can therefore be deleted only by a later entry. The catalog detects this case: it
+rejects the upload's commit if one of its chunks was condemned after `as_of`. After a crash, a holder repeats the record
+that it was working on, which is harmless because no response has depended on it yet.
 
-Full nodes read verdicts from their catalog, vaults ask the voters. Nobody carries out a verdict that the log has
-forgotten, however long a node was away: the audit finds such chunks and condemns them again.
+    request with as_of ──▶ fence < as_of: wait up to FENCE_WAIT_S, then FenceBehind (the holder counts as unreachable)
+                           fence ≥ as_of: look up or store the chunk, and respond
 
-Any `as_of` is safe. A low one is refused more often, a high one makes holders wait. `Fence.as_of` therefore returns the
-lowest fence of all reachable holders, unless one of the chunks was condemned since.
+Full nodes read the deletion records from their catalog, while vaults query the voters. No node carries out a record
+that the log has already dropped, however long the node was offline. The audit finds such chunks and condemns them
+again.
+
+Any value of `as_of` is safe, but a low one gets more commits rejected and a high one makes holders wait.
+`GcFence.as_of` therefore returns the lowest fence among the reachable holders, unless one of the chunks was condemned
+after it.
 """
 
 from __future__ import annotations
@@ -37,46 +42,58 @@ from dfs_core.transport.mesh import Mesh
 _log = logging.getLogger(__name__)
 
 
-REACH_S = 1.5  # requesters give up after two seconds
+REACH_S = 1.5  # below the two seconds after which requesters time out
 
 RETRY_S = 1.0  # after a disk error, or without a majority of the voters
 
 FENCE_NAME = "fence"
 
-_DELETES_AT_ONCE = 8
+_DELETE_BATCH_CHUNKS = 8
 
 
 class VerdictSource(Protocol):
-    """Provides verdicts. `poll_s`: how often to ask if nobody calls `Fence.source_changed`."""
+    """A source of deletion records for a `GcFence`.
+
+    `poll_s` is the interval at which to poll for new records, or None if they are announced by calls to
+    `GcFence.source_changed`.
+    """
 
     poll_s: float | None
 
     @property
     def read_to(self) -> int:
-        """All verdicts up to this log index are known."""
+        """The log index up to which this source knows all deletion records."""
         ...
 
     @property
     def newest(self) -> int:
-        """The newest known verdict. Read it after `read_to`, so that it is not older."""
+        """The log index of the newest known deletion record. Read it after `read_to`, so that it is at least as
+        recent.
+        """
         ...
 
     @property
     def horizon(self) -> int:
-        """Verdicts up to this index are forgotten."""
+        """The log index up to which deletion records have been dropped."""
         ...
 
     async def verdict(self, after: int) -> Verdict:
-        """The oldest verdict after `after`; without addresses if none up to its index is in force."""
+        """Return the oldest deletion record after the log index `after`.
+
+        A record without addresses means that there is nothing to delete up to its index.
+        """
         ...
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
-        """The condemned ones of these chunks, with the index of the entry."""
+        """Return those of `addresses` that are condemned, each with the log index of its deletion record."""
         ...
 
 
 class Fence:
-    """The fence of one node. Call `follow` with the source of verdicts, then `run`."""
+    """Deletes condemned chunks on this node in log order, and tracks the log index up to which that is done.
+
+    `run` does the deleting. Requests that count copies call `wait_for` first.
+    """
 
     def __init__(
         self,
@@ -89,31 +106,40 @@ class Fence:
         carried_out: Callable[[int, int], None],
         forget: Callable[[Sequence[Address]], Awaitable[None]] | None = None,
     ) -> None:
-        """Blocks while it reads `kept`. `slowest()`: the lowest fence of all reachable holders.
+        """Load the saved fence from `state`. Does blocking I/O.
 
-        `forget(addresses)` is called before chunks are deleted, so that repair does not bring them back.
-        `carried_out(index, chunks)` is called after each step with the number of chunks deleted here.
+        - `slowest()` returns the lowest fence among the reachable holders.
+        - `on_advanced(index, chunks)` is called after each deletion record, with the number of chunks deleted on this
+          node.
+        - `before_delete(addresses)` is called before chunks are deleted, so that repair does not restore them.
         """
-        self._store, self._kept, self._clock, self._source = store, kept, clock, source
-        self._slowest, self._carried_out, self._forget = slowest, carried_out, forget
+        self._store, self._state, self._clock, self._source = store, kept, clock, source
+        self._slowest, self._on_advanced, self._before_delete = slowest, carried_out, forget
         self._up_to = int.from_bytes(kept.get(FENCE_NAME) or b"", "big")
         self._wake = asyncio.Event()
-        self._moved = asyncio.Event()
+        self._changed = asyncio.Event()
 
     # -- state
 
     @property
     def up_to(self) -> int:
-        """All verdicts up to this log index are carried out durably."""
+        """The fence itself: the log index up to which all deletion records have been durably carried out on this
+        node.
+        """
         return self._up_to
 
     @property
     def newest(self) -> int:
-        """The newest verdict that this node knows: the strictest `as_of`."""
+        """The log index of the newest deletion record that this node knows, which is the strictest value for
+        `as_of`.
+        """
         return max(self._up_to, self._source.newest)
 
     async def as_of(self, addresses: Iterable[Address]) -> int:
-        """The log index with which to ask the holders of these chunks, if possible one for which they need not wait."""
+        """Return the `as_of` log index to send in requests for these chunks.
+
+        If possible, this is an index that all reachable holders have reached, so that none of them has to wait.
+        """
         newest = self.newest
         slowest = min(newest, self._slowest())
         if slowest == newest or slowest < self._source.horizon:
@@ -124,33 +150,38 @@ class Fence:
     # -- waiting
 
     async def reach(self, as_of: int) -> None:
-        """Wait until all verdicts up to `as_of` are carried out durably. FenceBehind."""
+        """Wait until all deletion records up to the log index `as_of` have been durably carried out on this node.
+
+        Raises FenceBehind if that takes longer than `FENCE_WAIT_S`.
+        """
         if self._is_reached(as_of):
             return
         try:
             async with awake(REACH_S):
                 while not self._is_reached(as_of):
                     self._wake.set()
-                    await self._moved.wait()
+                    await self._changed.wait()
         except TimeoutError:
             raise FenceBehind(as_of, self._up_to) from None
 
     def _is_reached(self, as_of: int) -> bool:
         if as_of <= self._up_to:
             return True
-        read_to = self._source.read_to  # before `newest`, see there
+        read_to = self._source.read_to  # must be read before `newest`, or a record added in between could be missed
         return as_of <= read_to and self._source.newest <= self._up_to
 
     # -- deleting
 
     def source_changed(self) -> None:
-        """The source may have new verdicts."""
+        """Wake `run` and the tasks in `wait_for`, because the source may have new deletion records."""
         if self._source.newest > self._up_to:
             self._wake.set()
-        self._tell()
+        self._notify_waiters()
 
     async def run(self) -> None:
-        """Carry out verdicts for ever. Errors are logged once when they begin."""
+        """Carry out deletion records as they appear, until cancelled. A recurring error is logged as a warning only
+        once.
+        """
         failed: type[DfsError] | None = None
         while True:
             self._wake.clear()
@@ -159,8 +190,12 @@ class Fence:
                     pass
                 failed = None
             except DfsError as error:
-                again, failed = type(error) is failed, type(error)
-                _log.log(logging.DEBUG if again else logging.WARNING, "what was condemned stays for now: %s", error)
+                repeated, failed = type(error) is failed, type(error)
+                _log.log(
+                    logging.DEBUG if repeated else logging.WARNING,
+                    "cannot delete condemned chunks, will retry: %s",
+                    error,
+                )
                 await self._clock.sleep(RETRY_S)
                 continue
             try:
@@ -170,31 +205,34 @@ class Fence:
                 continue
 
     async def step(self) -> bool:
-        """Carry out the next verdict. False: there is none. StoreError: it will be repeated completely."""
-        verdict = await self._source.verdict(self._up_to)
-        if verdict.index <= self._up_to:
+        """Carry out the next deletion record and advance the fence. Returns False if there is no new record.
+
+        Raises StoreError if deleting or saving fails; the next call then repeats the whole record.
+        """
+        record = await self._source.verdict(self._up_to)
+        if record.index <= self._up_to:
             return False
-        gone = await self._delete([Address(address) for address in verdict.addresses])
-        await self._save(verdict.index)
-        self._up_to = verdict.index
-        self._tell()
-        self._carried_out(verdict.index, gone)
+        deleted = await self._delete([Address(address) for address in record.addresses])
+        await self._save(record.index)
+        self._up_to = record.index
+        self._notify_waiters()
+        self._on_advanced(record.index, deleted)
         return True
 
     async def _delete(self, addresses: Sequence[Address]) -> int:
-        gone = 0
-        if self._forget is not None:
-            await self._forget(addresses)
-        for start in range(0, len(addresses), _DELETES_AT_ONCE):
-            gone += sum(await self._store.delete_many(addresses[start : start + _DELETES_AT_ONCE]))
-        return gone
+        deleted = 0
+        if self._before_delete is not None:
+            await self._before_delete(addresses)
+        for start in range(0, len(addresses), _DELETE_BATCH_CHUNKS):
+            deleted += sum(await self._store.delete_many(addresses[start : start + _DELETE_BATCH_CHUNKS]))
+        return deleted
 
     async def _save(self, index: int) -> None:
-        await asyncio.to_thread(self._kept.put, FENCE_NAME, index.to_bytes(8, "big"))
+        await asyncio.to_thread(self._state.put, FENCE_NAME, index.to_bytes(8, "big"))
 
-    def _tell(self) -> None:
-        moved, self._moved = self._moved, asyncio.Event()
-        moved.set()
+    def _notify_waiters(self) -> None:
+        changed, self._changed = self._changed, asyncio.Event()
+        changed.set()
 
 
 ASK_TIMEOUT_S = 2.0
@@ -203,12 +241,14 @@ POLL_S = 1.0
 
 
 class OwnVerdicts:
-    """The verdicts of a full node, from its catalog."""
+    """The source of deletion records on a full node, which reads them from its own catalog."""
 
-    poll_s: float | None = None  # `Fence.source_changed` is called after applying
+    poll_s: float | None = None  # no polling: `GcFence.source_changed` is called when log entries are applied
 
     def __init__(self, applier: Applier, catalog: CatalogReader, caught_up: Callable[[], Awaitable[bool]]) -> None:
-        """`caught_up()`: whether the catalog has everything that was acknowledged before the call."""
+        """Create the source. `caught_up()` returns whether the catalog has all entries acknowledged before that
+        call.
+        """
         self._applier, self._catalog, self._caught_up = applier, catalog, caught_up
 
     @property
@@ -224,58 +264,70 @@ class OwnVerdicts:
         return self._applier.horizon
 
     async def verdict(self, after: int) -> Verdict:
-        """From the catalog. StoreError.
+        """Return the catalog's oldest deletion record after the log index `after`.
 
-        A node that has lost its fence asks for the first one. A catalog that is made again from the log condemns chunks
-        that were stored again later, so it must catch up before anything is deleted.
+        `after` is 0 if the node has lost its fence. The catalog must then catch up before anything is deleted, because
+        while it is rebuilt from the log, it shows chunks as condemned that were uploaded again later. Raises StoreError
+        if it has not caught up or cannot be read.
         """
         if not after and self.newest and not await self._caught_up():
-            raise StoreError("this node does not know yet which chunks were stored again")
+            raise StoreError(
+                "this node's catalog is still catching up, and condemned chunks may have been stored again"
+            )
         return await asyncio.to_thread(self._catalog.verdict, after)
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
-        """From the catalog. StoreError."""
+        """Return those of `addresses` that the catalog lists as condemned, each with the log index of its deletion
+        record.
+
+        Raises StoreError if the catalog cannot be read.
+        """
         return await asyncio.to_thread(self._catalog.condemned, [address.digest for address in addresses])
 
 
 class VoterVerdicts:
-    """The verdicts of a vault, on which a majority of the voters agrees.
+    """The source of deletion records on a vault, which accepts a record only if a majority of the voters returns it.
 
-    A vault trusts no single node. Voters that have applied the same entries give the same answers; until a majority
-    agrees, the vault asks again. A witness has no verdicts, so of two full nodes and a witness, both full nodes must
-    agree: while one of them is away, vaults delete nothing.
+    A vault trusts no single node. Voters that have applied the same entries return the same record, and the vault keeps
+    polling until a majority agrees. A witness has no deletion records. With two full nodes and a witness, both full
+    nodes must therefore agree, and vaults delete nothing while one of them is unreachable.
     """
 
     poll_s: float | None = POLL_S
-    read_to = newest = horizon = 0  # a vault knows only the verdicts that it has carried out
+    read_to = newest = horizon = 0  # a vault knows only the records that it has carried out
 
     def __init__(self, peers: Mesh, members: MemberList) -> None:
         self._peers, self._members = peers, members
 
     async def verdict(self, after: int) -> Verdict:
-        """The verdict of a majority; without addresses while none is agreed. NoMajority."""
+        """Return the next deletion record on which a majority of the voters agrees, or an empty one if they disagree.
+
+        Raises NoMajority if no majority of the voters responds.
+        """
         voters = self._members.voters
         if not voters:
             return Verdict(after, ())
         alive = self._peers.alive()
-        asked = [voter for voter in voters if voter in alive]
-        answers = await asyncio.gather(*(self._ask(voter, after) for voter in asked))
-        told = Counter(answer for answer in answers if answer is not None)
-        if 2 * told.total() <= len(voters):
+        reachable = [voter for voter in voters if voter in alive]
+        responses = await asyncio.gather(*(self._query_voter(voter, after) for voter in reachable))
+        votes = Counter(response for response in responses if response is not None)
+        if 2 * votes.total() <= len(voters):
             raise NoMajority([str(voter) for voter in voters if voter not in alive])
-        verdict, alike = told.most_common(1)[0]
-        return verdict if 2 * alike > len(voters) else Verdict(after, ())
+        record, agreeing = votes.most_common(1)[0]
+        return record if 2 * agreeing > len(voters) else Verdict(after, ())
 
-    async def _ask(self, voter: NodeId, after: int) -> Verdict | None:
+    async def _query_voter(self, voter: NodeId, after: int) -> Verdict | None:
         try:
-            answer = await self._peers.call(voter, AskVerdicts(after), timeout_s=ASK_TIMEOUT_S)
-            assert isinstance(answer, VerdictTold)
-            if len(answer.addresses) % Address.size:
-                raise RemoteProtocolError("a verdict names addresses of 32 bytes")
+            response = await self._peers.call(voter, AskVerdicts(after), timeout_s=ASK_TIMEOUT_S)
+            assert isinstance(response, VerdictTold)
+            if len(response.addresses) % Address.size:
+                raise RemoteProtocolError("the addresses in a deletion record must be 32 bytes each")
         except DfsError:
             return None
-        return Verdict(answer.index, tuple(split_addresses(answer.addresses)))
+        return Verdict(response.index, tuple(split_addresses(response.addresses)))
 
     async def condemned(self, addresses: Sequence[Address]) -> dict[bytes, int]:
-        """Unknown to a vault, which uses its own fence as `as_of`."""
+        """Return an empty mapping: a vault does not know which chunks are condemned, and uses its own fence as
+        `as_of`.
+        """
         return {}

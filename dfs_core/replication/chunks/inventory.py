@@ -1,15 +1,18 @@
-"""What each node holds: checksums of its chunks for each bucket, which the leader compares with the catalog.
+"""The chunk inventory: a checksum per partition of the chunks on each node, which the leader audits against the
+catalog.
 
-`Inventory` has the sums of this node. `InventoriedStore` wraps the chunk store and reports each change. After a start,
-all chunks are listed page by page while the store is in use; a bucket that changes meanwhile is listed again.
+A partition is the set of chunks that share the first 12 bits of their address; messages and the `ChunkStore` interface
+call it a "bucket". `Inventory` holds this node's checksums, and `InventoriedStore` wraps the chunk store to report each
+change to it. At startup, all chunks are listed page by page while the chunk store is in use; a partition that changes
+during the listing is listed again. `InventoryReports` collects the checksums of all nodes on the leader.
 
-A sum may be wrong if the result of a change is unknown: a call was cancelled or failed, two changes of a chunk
-overlapped, or files were deleted by another program. Such a bucket is counted again soon, and all others from time to
-time (`TOUR_S` for each). A wrong sum is harmless, since holders are asked for the chunk itself before anything is
-deleted.
+A checksum can be wrong if the effect of a change is unknown: a call was cancelled or failed, two changes to a chunk
+overlapped, or another program deleted files. A suspect partition is recounted soon, and all others periodically (one
+every `SWEEP_INTERVAL_S`). A wrong checksum is harmless, because holders are queried for the chunk itself before
+anything is deleted.
 
-A chunk that is listed with a size that none can have is damaged, as after a power cut. It is examined at once: until
-then, its node would count as a holder, up to the next scrub.
+A chunk that is listed with an impossible size is damaged, for example by a power failure. It is examined immediately,
+because its node would otherwise count as a holder until the next scrub pass.
 """
 
 from __future__ import annotations
@@ -39,65 +42,71 @@ from dfs_core.transport.mesh import Mesh
 Counted = TypeVar("Counted", Address, int)
 
 
-PAGE = 1024  # chunks listed at once
+PAGE = 1024  # chunks per page of a listing
 
-DOUBT_S = 0.25  # between two buckets that may be wrong
+DOUBT_S = 0.25  # between recounts of suspect partitions
 
-TOUR_S = 5.0  # between two other buckets: all of them in less than six hours
+TOUR_S = 5.0  # between routine recounts, which cover all partitions in less than six hours
 
 
 class _Change:
-    """A change in progress, filled in by `InventoriedStore`."""
+    """The effect of a chunk store operation in progress, which `InventoriedStore` fills in when it completes."""
 
-    by = 0  # +1: the chunk is new; -1: it was deleted
+    by = 0  # +1 if the chunk was added, -1 if it was deleted
     sure = False
 
 
 class Inventory:
-    """The sums of all buckets. Use it only in the event loop."""
+    """The checksums of this node's chunks, one per partition. Not thread-safe: use it only in the event loop."""
 
     def __init__(self, nonce: bytes) -> None:
-        """`nonce`: different after each start."""
+        """Create an inventory in which nothing is counted yet. `nonce` must be different each time the node starts."""
         self._nonce = nonce
-        self._sums: dict[int, BucketSum] = {}  # without empty buckets
-        self._changed: dict[int, int] = {}  # bucket → sequence of its last change, oldest first
+        self._sums: dict[int, BucketSum] = {}  # empty partitions are omitted
+        self._changed: dict[int, int] = {}  # partition → sequence number of its last change, oldest first
         self._sequence = 0
         self._uncounted = set(range(BUCKET_COUNT))
-        self._doubted: dict[int, None] = {}
-        self._changing: dict[Address, int] = {}  # changes in progress
-        self._busy: dict[int, int] = {}  # the same, by bucket
-        self._touched: set[int] = set()  # changed since the current listing began
-        self._odd: list[Address] = []  # listed with an impossible size, and not examined yet
-        self._moved = asyncio.Event()
-        self._doubts = asyncio.Event()
+        self._suspect: dict[int, None] = {}
+        self._changing: dict[Address, int] = {}  # the number of changes in progress, by chunk
+        self._busy: dict[int, int] = {}  # the same, by partition
+        self._touched: set[int] = set()  # partitions that changed since the current listing began
+        self._bad_sizes: list[Address] = []  # chunks listed with an impossible size and not examined yet
+        self._change_ended = asyncio.Event()
+        self._recount_requested = asyncio.Event()
 
-    # -- sums
+    # -- checksums
 
     @property
     def counted(self) -> bool:
-        """Whether all buckets were counted since the start."""
+        """Whether every partition has been counted since the node started."""
         return not self._uncounted
 
-    def sum_of(self, bucket: int) -> BucketSum:
-        """The sum of a bucket, as far as it is counted."""
-        return self._sums.get(bucket, EMPTY)
+    def sum_of(self, partition: int) -> BucketSum:
+        """Return the checksum of `partition`, or the empty checksum if it has not been counted yet."""
+        return self._sums.get(partition, EMPTY)
 
     def known(self, nonce: bytes, since: int) -> InventoryKnown:
-        """The changes since the requester's last answer; everything if that was before this start."""
+        """Return the checksums that changed after the sequence number `since`.
+
+        If `nonce` is not this inventory's, the requester's data predates a restart, and all checksums are returned.
+        """
         if nonce != self._nonce:
             since = 0
         changed: list[bytes] = []
-        for bucket, sequence in reversed(self._changed.items()):
+        for partition, sequence in reversed(self._changed.items()):
             if sequence <= since:
                 break
-            found = self.sum_of(bucket)
-            changed.append(BUCKET_SUM.pack(bucket, found.digest.to_bytes(DIGEST_BYTES, "big"), found.chunks))
+            found = self.sum_of(partition)
+            changed.append(BUCKET_SUM.pack(partition, found.digest.to_bytes(DIGEST_BYTES, "big"), found.chunks))
         return InventoryKnown(self._nonce, self._sequence, self.counted, b"".join(changed))
 
     async def list_bucket(self, store: ChunkStore, request: AskBucket) -> BucketListed:
-        """The chunks of a bucket. RemoteProtocolError: there is no such bucket. InvalidInput: address."""
+        """Return one page of the chunks in the partition `request.bucket`, with their sizes.
+
+        Raises RemoteProtocolError if there is no such partition, and InvalidInput if `request.after` is not an address.
+        """
         if not 0 <= request.bucket < BUCKET_COUNT:
-            raise RemoteProtocolError(f"buckets are 0 to {BUCKET_COUNT - 1}, not {request.bucket}")
+            raise RemoteProtocolError(f"partitions are numbered 0 to {BUCKET_COUNT - 1}, not {request.bucket}")
         after = Address(request.after) if request.after else None
         page = await store.list_bucket(request.bucket, after, BUCKET_PAGE_MAX)
         packed = b"".join(CHUNK_HELD.pack(address.digest, size) for address, size in page)
@@ -107,180 +116,189 @@ class Inventory:
 
     @contextmanager
     def changing(self, address: Address) -> Iterator[_Change]:
-        """Use it around a change of the store. Afterwards the sum is updated, or the bucket is counted again."""
-        bucket = address.bucket
+        """Wrap a chunk store operation on `address`, whose effect the caller records in the yielded object.
+
+        Afterwards, the partition's checksum is updated. If the effect is uncertain, a recount is scheduled.
+        """
+        partition = address.bucket
         overlaps = address in self._changing
         self._changing[address] = self._changing.get(address, 0) + 1
-        self._busy[bucket] = self._busy.get(bucket, 0) + 1
-        self._touched.add(bucket)
+        self._busy[partition] = self._busy.get(partition, 0) + 1
+        self._touched.add(partition)
         change = _Change()
         try:
             yield change
         finally:
             overlaps = overlaps or self._changing[address] > 1
-            _less(self._changing, address)
-            _less(self._busy, bucket)
-            self._touched.add(bucket)
-            if bucket not in self._uncounted:
+            _decrement(self._changing, address)
+            _decrement(self._busy, partition)
+            self._touched.add(partition)
+            if partition not in self._uncounted:
                 if change.by:
-                    before = self.sum_of(bucket)
-                    self._set(bucket, before.plus(address.digest) if change.by > 0 else before.minus(address.digest))
+                    before = self.sum_of(partition)
+                    self._set(partition, before.plus(address.digest) if change.by > 0 else before.minus(address.digest))
                 if overlaps or not change.sure:
-                    self.doubt(bucket)
-            self._moved.set()
+                    self.doubt(partition)
+            self._change_ended.set()
 
     @contextmanager
     def changing_all(self, addresses: Sequence[Address]) -> Iterator[list[_Change]]:
-        """`changing` for each of them."""
+        """Wrap a chunk store operation on several chunks, like `changing` for each of `addresses`."""
         with ExitStack() as stack:
             yield [stack.enter_context(self.changing(address)) for address in addresses]
 
-    def compare(self, bucket: int, found: BucketSum, end: int) -> None:
-        """Another task has listed this bucket with this result, and nothing between it and `end`.
+    def compare(self, partition: int, found: BucketSum, end: int) -> None:
+        """Compare the inventory with another task's listing, and schedule a recount of each partition that differs.
 
-        Buckets with another sum are counted again.
+        The listing found the checksum `found` for `partition`, and no chunks in the partitions between it and `end`.
         """
-        for passed in [bucket, *self._filled_between(bucket, end)]:
-            if passed not in self._uncounted and self.sum_of(passed) != (found if passed == bucket else EMPTY):
+        for passed in [partition, *self._nonempty_between(partition, end)]:
+            if passed not in self._uncounted and self.sum_of(passed) != (found if passed == partition else EMPTY):
                 self.doubt(passed)
 
-    def _filled_between(self, bucket: int, end: int) -> list[int]:
-        """The buckets between these two that should not be empty."""
-        between = range(bucket + 1, end)
+    def _nonempty_between(self, partition: int, end: int) -> list[int]:
+        """Return the partitions strictly between `partition` and `end` that the inventory records as not empty."""
+        between = range(partition + 1, end)
         if len(between) > len(self._sums):
-            return sorted(filled for filled in self._sums if filled in between)
+            return sorted(nonempty for nonempty in self._sums if nonempty in between)
         return [passed for passed in between if passed in self._sums]
 
-    def doubt(self, bucket: int) -> None:
-        """Count this bucket again soon."""
-        self._doubted[bucket] = None
-        self._doubts.set()
+    def doubt(self, partition: int) -> None:
+        """Schedule `partition` to be recounted soon, because its checksum may be wrong."""
+        self._suspect[partition] = None
+        self._recount_requested.set()
 
-    def _set(self, bucket: int, found: BucketSum) -> None:
-        if found == self.sum_of(bucket):
+    def _set(self, partition: int, found: BucketSum) -> None:
+        if found == self.sum_of(partition):
             return
-        if found.chunks < 0:  # more copies went than were counted, and no message can say so
-            self.doubt(bucket)
+        if found.chunks < 0:  # more chunks were deleted than counted, and messages cannot carry a negative count
+            self.doubt(partition)
             return
         if found.chunks or found.digest:
-            self._sums[bucket] = found
+            self._sums[partition] = found
         else:
-            self._sums.pop(bucket, None)
+            self._sums.pop(partition, None)
         self._sequence += 1
-        self._changed.pop(bucket, None)
-        self._changed[bucket] = self._sequence
+        self._changed.pop(partition, None)
+        self._changed[partition] = self._sequence
 
     # -- counting
 
     async def run(
         self, store: ChunkStore, clock: Clock, examine: Callable[[Address], Awaitable[object]] | None = None
     ) -> None:
-        """Count everything, then doubtful buckets, then all again slowly, for ever. `store`: the wrapped one.
+        """Count all partitions, then keep recounting until cancelled: suspect partitions promptly, the others slowly.
 
-        `examine` reads a chunk that must be damaged. StoreError: the disk cannot be read.
+        `store` is the underlying chunk store, not the `InventoriedStore`. `examine` is called for each chunk with an
+        impossible size, to read and repair it. A count that fails with a disk error is retried.
         """
         while not self.counted:
             try:
                 await self._count_all(store)
-                for bucket in sorted(self._uncounted):
-                    await self.count(store, bucket)
+                for partition in sorted(self._uncounted):
+                    await self.count(store, partition)
             except StoreError:  # the disk may work again later
                 await clock.sleep(TOUR_S)
-        tour = 0
+        sweep = 0
         while True:
-            while self._odd:
-                with suppress(StoreError):  # found again by the next tour
-                    address = self._odd.pop()
+            while self._bad_sizes:
+                with suppress(StoreError):  # the next sweep finds the chunk again
+                    address = self._bad_sizes.pop()
                     if examine is not None:
                         await examine(address)
-            self._doubts.clear()
-            if not self._doubted:
+            self._recount_requested.clear()
+            if not self._suspect:
                 try:
                     async with asyncio.timeout(TOUR_S):
-                        await self._doubts.wait()
+                        await self._recount_requested.wait()
                 except TimeoutError:
-                    tour = (tour + 1) % BUCKET_COUNT
-                    self._doubted[tour] = None
-            bucket = next(iter(self._doubted))
-            del self._doubted[bucket]
+                    sweep = (sweep + 1) % BUCKET_COUNT
+                    self._suspect[sweep] = None
+            partition = next(iter(self._suspect))
+            del self._suspect[partition]
             try:
-                await self.count(store, bucket)
+                await self.count(store, partition)
             except StoreError:
-                self._doubted[bucket] = None
+                self._suspect[partition] = None
             await clock.sleep(DOUBT_S)
 
     async def _count_all(self, store: ChunkStore) -> None:
-        """List the complete store. Buckets that change meanwhile stay uncounted."""
+        """Count all partitions in one listing of the chunk store. Those that change during the listing stay
+        uncounted.
+        """
         after: Address | None = None
-        bucket, found = 0, EMPTY
+        partition, found = 0, EMPTY
         self._touched.clear()
         while True:
-            self._touched = {touched for touched in self._touched if touched <= bucket}
+            self._touched = {touched for touched in self._touched if touched <= partition}
             self._touched |= self._busy.keys()
             page = await store.list(after, PAGE)
-            self._note_odd(page)
+            self._record_bad_sizes(page)
             for address, _ in page:
-                if address.bucket != bucket:
-                    self._accept_all(bucket, address.bucket, found)
-                    bucket, found = address.bucket, EMPTY
+                if address.bucket != partition:
+                    self._accept_all(partition, address.bucket, found)
+                    partition, found = address.bucket, EMPTY
                 found = found.plus(address.digest)
             if not page:
-                self._accept_all(bucket, BUCKET_COUNT, found)
+                self._accept_all(partition, BUCKET_COUNT, found)
                 return
             after = page[-1][0]
 
-    def _note_odd(self, page: Sequence[tuple[Address, int]]) -> None:
-        self._odd += [address for address, size_bytes in page if not 0 < size_bytes <= SEALED_BYTES_MAX]
+    def _record_bad_sizes(self, page: Sequence[tuple[Address, int]]) -> None:
+        self._bad_sizes += [address for address, size_bytes in page if not 0 < size_bytes <= SEALED_BYTES_MAX]
 
-    def _accept_all(self, bucket: int, end: int, found: BucketSum) -> None:
-        """The listing has passed `bucket` with this result, and nothing between it and `end`."""
-        passed = self._uncounted.intersection(range(bucket, end)) - self._touched
-        for filled in [bucket, *self._filled_between(bucket, end)]:
-            if filled in passed:
-                self._set(filled, found if filled == bucket else EMPTY)
+    def _accept_all(self, partition: int, end: int, found: BucketSum) -> None:
+        """Record that the listing found the checksum `found` for `partition`, and no chunks between it and `end`."""
+        passed = self._uncounted.intersection(range(partition, end)) - self._touched
+        for nonempty in [partition, *self._nonempty_between(partition, end)]:
+            if nonempty in passed:
+                self._set(nonempty, found if nonempty == partition else EMPTY)
         if passed:
             self._uncounted -= passed
-            self._sequence += self.counted  # this is a change, too
+            self._sequence += self.counted  # finishing the count is a change to report, too
 
-    def _accept(self, bucket: int, found: BucketSum) -> None:
-        self._set(bucket, found)
-        if bucket in self._uncounted:
-            self._uncounted.remove(bucket)
-            self._sequence += self.counted  # this is a change, too
+    def _accept(self, partition: int, found: BucketSum) -> None:
+        self._set(partition, found)
+        if partition in self._uncounted:
+            self._uncounted.remove(partition)
+            self._sequence += self.counted  # finishing the count is a change to report, too
 
-    async def count(self, store: ChunkStore, bucket: int) -> None:
-        """List a bucket and set its sum. StoreError: it is unchanged."""
+    async def count(self, store: ChunkStore, partition: int) -> None:
+        """List `partition` and update its checksum, starting over if it changes during the listing.
+
+        Raises StoreError if the disk cannot be read, leaving the checksum unchanged.
+        """
         while True:
-            while bucket in self._busy:
-                self._moved.clear()
-                await self._moved.wait()
-            self._touched.discard(bucket)
+            while partition in self._busy:
+                self._change_ended.clear()
+                await self._change_ended.wait()
+            self._touched.discard(partition)
             found, after = EMPTY, None
-            while page := await store.list_bucket(bucket, after, PAGE):
-                self._note_odd(page)
+            while page := await store.list_bucket(partition, after, PAGE):
+                self._record_bad_sizes(page)
                 for address, _ in page:
                     found = found.plus(address.digest)
                 after = page[-1][0]
-            if bucket not in self._touched:
-                self._accept(bucket, found)
+            if partition not in self._touched:
+                self._accept(partition, found)
                 return
 
 
-def _less(counts: dict[Counted, int], key: Counted) -> None:
+def _decrement(counts: dict[Counted, int], key: Counted) -> None:
     counts[key] -= 1
     if not counts[key]:
         del counts[key]
 
 
 class InventoriedStore(ChunkStore):
-    """A chunk store that reports its changes to an inventory."""
+    """A chunk store wrapper that reports every added or deleted chunk to an `Inventory`."""
 
     def __init__(self, store: ChunkStore, inventory: Inventory) -> None:
         self._store, self._inventory = store, inventory
 
     async def put(self, address: Address, data: Buffer, *, verify: bool = True) -> bool:
         with self._inventory.changing(address) as change:
-            had = await self._store.has(address)  # replacing a damaged copy counts as new, too
+            had = await self._store.has(address)  # needed because `put` also returns True if it replaces a damaged copy
             new = await self._store.put(address, data, verify=verify)
             change.by, change.sure = int(new and not had), True
         return new
@@ -297,7 +315,7 @@ class InventoriedStore(ChunkStore):
     async def put_unsynced(self, address: Address, data: Buffer) -> bool:
         with self._inventory.changing(address) as change:
             had = await self._store.has(address)
-            new = await self._store.put_unsynced(address, data)  # a small chunk may be durable at once
+            new = await self._store.put_unsynced(address, data)  # a small chunk may be durable immediately
             change.by, change.sure = int(await self._store.has(address)) - int(had), True
         return new
 
@@ -319,7 +337,7 @@ class InventoriedStore(ChunkStore):
 
     async def delete_many(self, addresses: Sequence[Address]) -> list[bool]:
         with self._inventory.changing_all(addresses) as changes:
-            had = await self._store.which(addresses)  # what was never synced was not counted
+            had = await self._store.which(addresses)  # a copy that was never flushed was not counted
             were_here = await self._store.delete_many(addresses)
             for change, was_here, was_counted in zip(changes, were_here, had, strict=True):
                 change.by, change.sure = -int(was_here and was_counted), True
@@ -327,15 +345,15 @@ class InventoriedStore(ChunkStore):
 
     async def quarantine(self, address: Address) -> bool:
         with self._inventory.changing(address) as change:
-            set_aside = await self._store.quarantine(address)
-            change.by, change.sure = -int(set_aside), True
-        return set_aside
+            quarantined = await self._store.quarantine(address)
+            change.by, change.sure = -int(quarantined), True
+        return quarantined
 
     async def get(self, address: Address, *, verify: bool = True) -> bytes:
         try:
             return await self._store.get(address, verify=verify)
         except ChunkNotFound:
-            self._inventory.doubt(address.bucket)  # the caller expected it here
+            self._inventory.doubt(address.bucket)  # the caller expected the chunk to be here
             raise
 
     async def get_many(self, addresses: Sequence[Address], size_max: int = sys.maxsize) -> list[bytes | None]:
@@ -389,117 +407,121 @@ _UNKNOWN = bytes([1]) + bytes(255)
 
 
 class Report:
-    """The sums of one node from its last answer: 20 bytes for each bucket."""
+    """The partition checksums that one node last reported, packed into 20 bytes per partition."""
 
     def __init__(self) -> None:
         self.nonce, self.sequence, self.counted = b"", 0, False
-        self.chunks = 0  # in all buckets
-        self.filled: set[int] = set()  # buckets that are not empty
+        self.chunks = 0  # the total over all partitions
+        self.filled: set[int] = set()  # partitions that are not empty
         self._sums = bytearray(BUCKET_COUNT * _SUM_BYTES)
         self._known = bytearray(BUCKET_COUNT)
 
-    def knows(self, bucket: int) -> bool:
-        """Whether the node has counted and reported this bucket."""
-        return self.counted or self._known[bucket] == 1
+    def knows(self, partition: int) -> bool:
+        """Return whether the node has counted and reported `partition`."""
+        return self.counted or self._known[partition] == 1
 
-    def sum_of(self, bucket: int) -> BucketSum:
-        """The reported sum; empty if there is none."""
-        at = bucket * _SUM_BYTES
+    def sum_of(self, partition: int) -> BucketSum:
+        """Return the reported checksum of `partition`, or the empty checksum if none was reported."""
+        at = partition * _SUM_BYTES
         digest = self._sums[at : at + DIGEST_BYTES]
         chunks = self._sums[at + DIGEST_BYTES : at + _SUM_BYTES]
         return BucketSum(int.from_bytes(digest, "big"), int.from_bytes(chunks, "big"))
 
-    def take(self, told: InventoryKnown) -> Sequence[int]:
-        """Process an answer. Returns the buckets that have changed."""
+    def take(self, response: InventoryKnown) -> Sequence[int]:
+        """Merge the node's `response` into this report, and return the partitions that changed."""
         changed: set[int] = set()
-        if told.counted and not self.counted:
+        if response.counted and not self.counted:
             changed.update(compress(range(BUCKET_COUNT), self._known.translate(_UNKNOWN)))
-        for bucket, digest, chunks in BUCKET_SUM.iter_unpack(told.buckets):
-            self.chunks += chunks - self.sum_of(bucket).chunks
-            at = bucket * _SUM_BYTES
-            told_sum = digest + chunks.to_bytes(_CHUNKS_BYTES, "big")
-            self._sums[at : at + _SUM_BYTES] = told_sum
-            if told_sum == _EMPTY_SUM:
-                self.filled.discard(bucket)
+        for partition, digest, chunks in BUCKET_SUM.iter_unpack(response.buckets):
+            self.chunks += chunks - self.sum_of(partition).chunks
+            at = partition * _SUM_BYTES
+            packed_sum = digest + chunks.to_bytes(_CHUNKS_BYTES, "big")
+            self._sums[at : at + _SUM_BYTES] = packed_sum
+            if packed_sum == _EMPTY_SUM:
+                self.filled.discard(partition)
             else:
-                self.filled.add(bucket)
-            self._known[bucket] = 1
-            changed.add(bucket)
-        self.nonce, self.sequence, self.counted = told.nonce, told.sequence, told.counted
+                self.filled.add(partition)
+            self._known[partition] = 1
+            changed.add(partition)
+        self.nonce, self.sequence, self.counted = response.nonce, response.sequence, response.counted
         return sorted(changed)
 
 
 class Reports:
-    """The newest report of each node, including this one. The leader requests changes once a second."""
+    """The latest inventory report of every node, including this one. The leader pulls changes once per second."""
 
     def __init__(self, *, node: NodeId, inventory: Inventory, store: ChunkStore, peers: Mesh) -> None:
         self._node, self._inventory, self._store, self._peers = node, inventory, store, peers
         self._reports: dict[NodeId, Report] = {}
 
     def forget(self) -> None:
-        """Start again, for example as a new leader."""
+        """Discard all reports, for example when this node becomes the leader."""
         self._reports.clear()
 
     def of(self, node: NodeId) -> Report | None:
-        """None: it has not answered yet."""
+        """Return the latest report of `node`, or None if it has not responded yet."""
         return self._reports.get(node)
 
     def nonce_of(self, node: NodeId) -> bytes:
-        """Changes with each start of the node; empty before its first report."""
+        """Return the nonce of the node's inventory, which changes when it restarts, or b"" before its first report."""
         report = self._reports.get(node)
         return report.nonce if report else b""
 
     def all_counted(self, nodes: Collection[NodeId]) -> bool:
-        """Whether all buckets of these nodes are known."""
+        """Return whether each of `nodes` has counted and reported all its partitions."""
         return all((report := self._reports.get(node)) is not None and report.counted for node in nodes)
 
     def filled(self, nodes: Collection[NodeId]) -> set[int]:
-        """The buckets that are not empty on any of these nodes."""
+        """Return the partitions in which at least one of `nodes` has chunks."""
         return set().union(*(report.filled for node in nodes if (report := self._reports.get(node)) is not None))
 
-    def knows(self, node: NodeId, bucket: int) -> bool:
-        """Whether the node's sum of this bucket is known."""
+    def knows(self, node: NodeId, partition: int) -> bool:
+        """Return whether `node` has reported its checksum for `partition`."""
         report = self._reports.get(node)
-        return report is not None and report.knows(bucket)
+        return report is not None and report.knows(partition)
 
     async def pull(self, nodes: Collection[NodeId]) -> dict[NodeId, Sequence[int]]:
-        """Request changes from these nodes. Returns the changed buckets by node; nodes that do not answer are
-        omitted.
+        """Request inventory changes from `nodes`, and return the changed partitions by node.
+
+        Nodes that do not respond are omitted.
         """
-        asked = sorted(nodes)
-        answers = await asyncio.gather(*(self._ask(node) for node in asked))
+        targets = sorted(nodes)
+        responses = await asyncio.gather(*(self._query_node(node) for node in targets))
         changed: dict[NodeId, Sequence[int]] = {}
-        for node, told in zip(asked, answers, strict=True):
-            if told is not None:
-                changed[node] = self._take(node, told)
+        for node, response in zip(targets, responses, strict=True):
+            if response is not None:
+                changed[node] = self._merge(node, response)
         return changed
 
-    def _take(self, node: NodeId, told: InventoryKnown) -> Sequence[int]:
+    def _merge(self, node: NodeId, response: InventoryKnown) -> Sequence[int]:
         report = self._reports.get(node)
-        if report is not None and report.nonce == told.nonce:
-            return report.take(told)
+        if report is not None and report.nonce == response.nonce:
+            return report.take(response)
         report = self._reports[node] = Report()
-        report.take(told)
+        report.take(response)
         return range(BUCKET_COUNT)
 
-    async def _ask(self, node: NodeId) -> InventoryKnown | None:
+    async def _query_node(self, node: NodeId) -> InventoryKnown | None:
         report = self._reports.get(node)
         nonce, since = (report.nonce, report.sequence) if report else (b"", 0)
         if node == self._node:
             return self._inventory.known(nonce, since)
         try:
-            told = await self._peers.call(node, AskInventory(nonce, since), timeout_s=ASK_TIMEOUT_S)
+            response = await self._peers.call(node, AskInventory(nonce, since), timeout_s=ASK_TIMEOUT_S)
         except DfsError:
             return None
-        assert isinstance(told, InventoryKnown)
-        return told if len(told.buckets) % BUCKET_SUM.size == 0 else None
+        assert isinstance(response, InventoryKnown)
+        return response if len(response.buckets) % BUCKET_SUM.size == 0 else None
 
-    async def list_bucket(self, node: NodeId, bucket: int) -> dict[bytes, int]:
-        """The current chunks of the node in this bucket, with their sizes. DfsError: it does not answer."""
+    async def list_bucket(self, node: NodeId, partition: int) -> dict[bytes, int]:
+        """Return the size by address of each chunk that `node` currently has in `partition`.
+
+        Raises DfsError if the node does not respond.
+        """
         held: dict[bytes, int] = {}
         after = b""
         while True:
-            request = AskBucket(bucket, after)
+            request = AskBucket(partition, after)
             if node == self._node:
                 page = await self._inventory.list_bucket(self._store, request)
             else:

@@ -1,12 +1,16 @@
-"""Copies of chunks on their holders: finding, sending and fetching.
+"""Locate, send and fetch the copies of chunks across the cluster.
 
-A store (`files/chunk_batch.py`) asks with `held_by_next` which chunks their holders have, and `spread` sends the
-others: `plans` chooses the nodes, a `WriteQuorum` counts the copies of each chunk, and `OutgoingChunk.enough` tells the
-store when they are enough.
+Write path: an upload (`files/chunk_batch.py`) calls `held_by_targets` to find out which chunks their holders already
+have, and then `replicate` to send the rest. `send_plans` chooses the nodes, a `WriteQuorum` counts the copies of each
+chunk, and the future `OutgoingChunk.durable` resolves when the quorum is reached. An unreachable holder is replaced by
+the next node in the chunk's placement order.
 
-Any copy is as good as any other and can be checked with its address, so no agreement is needed. An unreachable holder
-is replaced by the next node in order. A reader that finds a damaged or missing copy asks the next holder, and tells the
-first one to check. `fetch` returns correct data or raises.
+Read path: `fetch` reads the local copy if there is one, and otherwise tries the holders, nearest first. If a copy is
+damaged or missing, it moves on to the next holder and has the first one check its copy. It returns correct data or
+raises.
+
+Chunks are immutable and can be verified against their address. All copies are therefore equivalent, and neither path
+needs consensus.
 """
 
 from __future__ import annotations
@@ -59,42 +63,50 @@ Item = TypeVar("Item")
 
 CHUNKS_TOGETHER = 5  # the first protocol version with StoreChunks and FetchChunks
 
-PASSED_ON = 6  # the first one in which holders pass chunks on
+PASSED_ON = 6  # the first protocol version in which holders forward chunks to each other
 
-SENT_UNASKED_BYTES = 64 * KIB  # to a far node: the time to ask it is worth more than sending this twice
+# Up to this size, chunks that are new to this node are sent without first querying a high-latency holder, because the
+# round trip costs more than sending the data twice.
+SENT_UNASKED_BYTES = 64 * KIB
 
-ASK_TIMEOUT_S = 2.0  # short, since a node that hangs must not delay a store
+ASK_TIMEOUT_S = 2.0  # short, so that a hung node does not delay an upload
 
-SEND_TIMEOUT_S = 60.0  # for the answer after sending: network buffers must drain, and the holder must sync
+SEND_TIMEOUT_S = 60.0  # for the response after sending: network buffers must drain, and the holder must fsync
 
-NEAR_PATIENCE_S = 1.0  # for a chunk, until another holder is asked as well …
+# Hedged reads: how long to wait for a holder before requesting the chunk from the next holder as well.
+NEAR_PATIENCE_S = 1.0  # if both have low latency
 
-FARTHER_PATIENCE_S = 5.0  # … which is far away: a busy machine nearby is still quicker than a slow line
+FARTHER_PATIENCE_S = 5.0  # if only the next one has high latency: a busy node nearby still beats a slow network link
 
-FAR_PATIENCE_S = 10.0  # a slow line should not carry chunks twice
+FAR_PATIENCE_S = 10.0  # if the first one has high latency: a slow network link should not carry a chunk twice
 
-AVOIDED_S = 60.0
+AVOIDED_S = 60.0  # for this long, a holder that lost a hedged read is tried after the other holders
 
-FETCH_TIMEOUT_S = 30.0  # for the answer; the link detects a silent node much earlier
+FETCH_TIMEOUT_S = 30.0  # for the response; the link detects an unresponsive node much earlier
 
 CHECK_TIMEOUT_S = 10.0
 
-SETTLE_AFTER_S = 2.0  # then another holder with an unsynced copy syncs it, too: slow disks need a second for a window
+# If a chunk still lacks its write quorum and no send has finished for this long, holders that deferred its fsync are
+# requested to flush it now. A slow disk needs about a second to write a full window.
+SETTLE_AFTER_S = 2.0
 
-RETURN_LOOK_S = 0.2  # between checks whether a node has returned
+RETURN_LOOK_S = 0.2  # between checks whether a node has reconnected
 
 
 Damaged = Callable[[NodeId, Address, str], None]
 
 
 class ReconnectWait:
-    """Waits for nodes that are expected to connect soon, at most `RETURN_S` for one chunk."""
+    """Waits for nodes that are expected to reconnect soon, for at most `RECONNECT_WAIT_S` from the first wait."""
 
     def __init__(self, peers: Mesh) -> None:
         self._peers, self._until = peers, 0.0
 
     async def pays(self, lost: frozenset[NodeId]) -> bool:
-        """Wait until one of `lost` is back. False: none is expected."""
+        """Wait until one of the nodes in `lost` is reachable again, and return True.
+
+        Returns False if none of them is expected to reconnect, or if the time limit has passed.
+        """
         now = asyncio.get_running_loop().time()
         self._until = self._until or now + RETURN_S
         while now < self._until and lost & (self._peers.returning() | self._peers.alive()):
@@ -105,26 +117,28 @@ class ReconnectWait:
         return False
 
 
-def _may_take(tally: WriteQuorum, node: NodeId) -> bool:
-    """Whether the node has no copy and has not refused one."""
-    return node not in tally.holding and isinstance(tally.failures.get(node), PeerUnreachable | None)
+def _may_receive(quorum: WriteQuorum, node: NodeId) -> bool:
+    """Return whether `node` may still be sent the chunk: it has no copy, and has not failed except by being
+    unreachable.
+    """
+    return node not in quorum.holding and isinstance(quorum.failures.get(node), PeerUnreachable | None)
 
 
 @dataclass(slots=True)
 class Placed:
-    """The copies of a chunk during a store: its durable holders, and the bytes sent."""
+    """The copies that exist so far of one chunk of an upload. `holders` are the nodes with a durable copy."""
 
     address: Address
     size: int
     holders: set[NodeId] = field(default_factory=set)
     sent: int = 0
-    as_of: int = 0  # the log index with which the holders were asked
-    late: frozenset[NodeId] = frozenset()  # nodes with an unsynced copy
-    everywhere: bool = False  # all wanted copies exist
+    as_of: int = 0  # the log index as of which the holders confirmed their copies
+    late: frozenset[NodeId] = frozenset()  # nodes that have a copy but deferred its fsync
+    everywhere: bool = False  # whether the target number of copies is reached
 
 
-def _parts(items: Sequence[Item], size: Callable[[Item], int]) -> Iterator[Sequence[Item]]:
-    """The items in groups that fit into one message with chunks."""
+def _message_batches(items: Sequence[Item], size: Callable[[Item], int]) -> Iterator[Sequence[Item]]:
+    """Split `items` into batches that each fit into one chunk message, by total `size` and by count."""
     start = filled = 0
     for at, item in enumerate(items):
         filled += size(item)
@@ -136,7 +150,7 @@ def _parts(items: Sequence[Item], size: Callable[[Item], int]) -> Iterator[Seque
 
 
 class OutgoingChunk(NamedTuple):
-    """A chunk to be sent to its holders. `enough`: see `ChunkManager.spread`."""
+    """An encrypted chunk to send. `ChunkManager.replicate` resolves `durable` when it reaches its write quorum."""
 
     address: Address
     data: memoryview | bytes
@@ -144,7 +158,7 @@ class OutgoingChunk(NamedTuple):
 
 
 class ChunkManager:
-    """All chunks of the cluster as one node sees them: in its own store, and through `peers` on other nodes."""
+    """Gives one node access to all chunks of the cluster, in its local chunk store and on its peers."""
 
     def __init__(
         self,
@@ -157,33 +171,38 @@ class ChunkManager:
         damaged: Damaged,
         missed: Callable[[Address, NodeId], None],
     ) -> None:
-        """`damaged(node, address, text)` is called for each damaged copy, `missed(address, holder)` for each missing
-        one.
+        """Create the chunk manager of `node`.
+
+        `on_damaged(node, address, text)` is called for each damaged copy that is found, and `on_missing(address,
+        holder)` for each copy that a holder should have but lacks.
         """
         self.node, self.store, self.peers, self.fence = node, store, peers, fence
-        self.layout, self.missed, self._damaged = layout, missed, damaged
+        self.layout, self.missed, self._on_damaged = layout, missed, damaged
         self.late, self.relied, self.wanted = LateCopies(peers, missed), ChunkPins(), WantedCopies(layout)
         self._checks: set[asyncio.Task[None]] = set()
-        self._slow_until: dict[NodeId, float] = {}  # holders that others were quicker than
+        self._slow_until: dict[NodeId, float] = {}  # holders that lost a hedged read, and until when to avoid them
 
     def reachable(self) -> frozenset[NodeId]:
         return self.peers.alive() | {self.node}
 
-    # -- storing
+    # -- write path
 
     async def held_by(
         self, addresses: Sequence[Address], nodes: Iterable[NodeId], as_of: int, *, settle: bool = False
     ) -> dict[NodeId, set[Address]]:
-        """The chunks of which each of these nodes has a copy.
+        """Query each of `nodes`, and return for each the subset of `addresses` of which it has a durable copy.
 
-        Nodes that do not answer, or have not deleted everything condemned up to `as_of`, are omitted. With `settle`,
-        copies that an interrupted store has left unsynced are synced and count, so that they are not sent again.
+        A node is omitted if it does not respond, or if its GC fence has not reached the log index `as_of`. With
+        `settle`, peers first flush copies that an interrupted upload left without fsync, so that these count and are
+        not sent again.
         """
         targets = sorted(set(nodes))
-        answers = await asyncio.gather(*(self._ask(node, addresses, as_of, settle) for node in targets))
-        return {node: answer for node, answer in zip(targets, answers, strict=True) if answer is not None}
+        responses = await asyncio.gather(*(self._query_node(node, addresses, as_of, settle) for node in targets))
+        return {node: response for node, response in zip(targets, responses, strict=True) if response is not None}
 
-    async def _ask(self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool) -> set[Address] | None:
+    async def _query_node(
+        self, node: NodeId, addresses: Sequence[Address], as_of: int, settle: bool
+    ) -> set[Address] | None:
         held: set[Address] = set()
         try:
             if node == self.node:
@@ -191,10 +210,10 @@ class ChunkManager:
             for start in range(0, len(addresses), ASK_CHUNKS_MAX):
                 part = addresses[start : start + ASK_CHUNKS_MAX]
                 if node == self.node:
-                    answer = await self.store.which(part)
+                    response = await self.store.which(part)
                 else:
-                    answer = await ask_held(self.peers, node, part, as_of, settle=settle, timeout_s=ASK_TIMEOUT_S)
-                held.update(address for address, has in zip(part, answer, strict=False) if has)
+                    response = await ask_held(self.peers, node, part, as_of, settle=settle, timeout_s=ASK_TIMEOUT_S)
+                held.update(address for address, has in zip(part, response, strict=False) if has)
         except DfsError:
             return None
         return held
@@ -202,39 +221,47 @@ class ChunkManager:
     async def held_by_next(
         self, addresses: Sequence[Address], needed: int, as_of: int, size_bytes: int, *, copies: int = 0
     ) -> dict[NodeId, set[Address]]:
-        """Ask the nodes to which `spread` would send these chunks, of this size together, as `held_by`.
+        """Query the nodes to which `replicate` would send these chunks, and return which of the chunks each already
+        has.
 
-        If this node should have some and has none, the others have hardly any, either. They are then only asked if they
-        are far away and much would be sent twice.
+        `size_bytes` is the total size of the chunks. If this node is a target and has none of them, the other targets
+        are unlikely to have any, so the query is skipped and the result is empty. The exception is a large batch for a
+        high-latency node, which would be expensive to send twice.
         """
         plans = self.plans(addresses, needed, copies)
         targets = {node for order, count in plans.values() for node in order[:count]}
         if self.node in targets and (size_bytes <= SENT_UNASKED_BYTES or not any(map(self.distance, targets))):
-            here = await self._ask(self.node, addresses, as_of, settle=True)
-            if here is not None and not here:
+            local = await self._query_node(self.node, addresses, as_of, settle=True)
+            if local is not None and not local:
                 return {}
         self.peers.prepare(filter(self.distance, targets))
         return await self.held_by(addresses, targets, as_of, settle=True)
 
     def prepare(self, count: int) -> None:
-        """Announce that `count` chunks will be sent soon. If each node gets some, the lanes to far nodes are opened
-        while the chunks are encrypted.
+        """Open data lanes to high-latency nodes ahead of sending `count` chunks, while these are still being encrypted.
+
+        Does nothing if there are fewer chunks than storing nodes, because some nodes may then receive none.
         """
         nodes = [member.node for member in self.layout().storing()]
         if count >= len(nodes):
             self.peers.prepare(filter(self.distance, nodes))
 
     def distance(self, node: NodeId) -> int:
-        """0: this node, or one nearby. Others are about twice as far with each step."""
+        """Return the latency class of `node`: 0 for this node or a nearby one, plus 1 for each doubling of the
+        latency.
+        """
         return 0 if node == self.node else int(self.peers.distance_s(node) / FAR_S).bit_length()
 
     def plans(
         self, addresses: Iterable[Address], needed: int, copies: int = 0
     ) -> dict[Address, tuple[list[NodeId], int]]:
-        """To which nodes this one sends each chunk, in which order, and how many copies.
+        """Return for each chunk the candidate nodes in order of preference, and how many copies this node sends.
 
-        Copies that nobody waits for would take their share of a slow line from the needed ones. So if one of them is
-        far away, only the nearest holders get the chunk from here, and one of them passes it on.
+        `needed` is the write quorum, and `copies` the target number of copies (0 means the cluster's setting).
+
+        On a slow network link, copies beyond the quorum would take bandwidth from the copies that the upload waits for.
+        So if such a copy belongs on a high-latency node, this node sends only to the `needed` nearest holders, and one
+        of them forwards the chunk to the rest.
         """
         orders = self.orders(addresses, copies)
         copies = max(needed, self.layout().wanted_copies(copies))
@@ -249,11 +276,14 @@ class ChunkManager:
         return plans
 
     def candidates(self, address: Address) -> list[NodeId]:
-        """The reachable nodes in the order in which they should hold the chunk."""
+        """Return the reachable nodes in the chunk's placement order, most preferred holder first."""
         return self.orders([address])[address]
 
     def orders(self, addresses: Iterable[Address], copies: int = 0) -> dict[Address, list[NodeId]]:
-        """The `candidates` of each chunk, if it needs so many copies; 0: the setting."""
+        """Return for each chunk the reachable nodes in its placement order, most preferred holder first.
+
+        `copies` is the target number of copies, or 0 for the cluster's setting.
+        """
         reachable, layout = self.reachable(), self.layout()
         return {
             address: [node for node in ranked(address.digest, layout, copies) if node in reachable]
@@ -261,16 +291,16 @@ class ChunkManager:
         }
 
     def check_room_for(self, copies: int) -> None:
-        """NotEnoughCopies: fewer nodes than this are reachable."""
-        tally = WriteQuorum(self.candidates(Address(bytes(Address.size))), copies=copies, needed=copies)
-        for node in tally.take():
-            tally.succeed(node)
-        if not tally.is_enough:
-            raise self.not_enough(tally, self.layout())
+        """Raise NotEnoughCopies if fewer than `copies` storing nodes are reachable."""
+        quorum = WriteQuorum(self.candidates(Address(bytes(Address.size))), copies=copies, needed=copies)
+        for node in quorum.take():
+            quorum.succeed(node)
+        if not quorum.is_enough:
+            raise self.not_enough(quorum, self.layout())
 
     async def spread(
         self,
-        parcels: Sequence[OutgoingChunk],
+        outgoing: Sequence[OutgoingChunk],
         known: Mapping[NodeId, set[Address]],
         needed: int,
         as_of: int,
@@ -279,62 +309,77 @@ class ChunkManager:
         whole: memoryview | None = None,
         hurry: bool = True,
     ) -> None:
-        """Send different chunks to their holders in parallel, with one message to each for many of them. A holder that
-        fails is replaced by the next node. `copies`: how many are to be made; 0: the setting.
+        """Send distinct chunks to their holders in parallel, and return when all sends have ended.
 
-        Each `OutgoingChunk.enough` gets its result as soon as `needed` copies are durable, or NotEnoughCopies if all
-        sends have ended and no lost node returns. This returns when all sends have ended; the data must not change
-        before. Holders without a copy are reported as missed. `known` and all sends belong to `as_of`. `whole`: the
-        data of all, one after the other, if it is in one piece. Without `hurry`, copies beyond `needed` may be synced
-        later: `Placed.late` names them, and the caller passes them to `late`.
+        Chunks for the same holder share a message. A holder that fails is replaced by the next node in placement order.
+        Holders that end up without a copy are reported to `on_missing`. The chunks' data must not change until this
+        returns.
+
+        Each chunk's `durable` future resolves as soon as `needed` copies are durable. It fails with NotEnoughCopies if
+        all sends have ended without that and no unreachable node reconnects in time.
+
+        - `known` lists the chunks that each node already has; these are not sent.
+        - `as_of` is the log index with which `known` was queried. It is sent with each chunk (see `gc_fence.py`).
+        - `copies` is the target number of copies, or 0 for the cluster's setting.
+        - `contiguous` is the data of all chunks in order, if it is already in one buffer. This saves a copy.
+        - If `fsync_all` is false, holders may defer the fsync of copies beyond `needed`. `ChunkPlacement.deferred`
+          names these holders, and the caller must pass them to `self.deferred.expect`.
         """
-        await _Spreading(self, parcels, known, needed, as_of, copies, whole).run(hurry=hurry)
+        await _Replication(self, outgoing, known, needed, as_of, copies, whole).run(hurry=hurry)
 
     async def spread_one(
         self, address: Address, data: memoryview | bytes, needed: int, as_of: int, *, copies: int = 0
     ) -> Placed:
-        """`spread` for one chunk that no node is known to have. Returns when all sends have ended. NotEnoughCopies."""
-        parcel = OutgoingChunk(address, data, asyncio.get_running_loop().create_future())
-        await self.spread([parcel], {}, needed, as_of, copies=copies)
-        return await parcel.enough
+        """Send one chunk to its holders without querying them first, and return its placement when all sends have
+        ended.
 
-    def not_enough(self, tally: WriteQuorum, layout: Layout) -> NotEnoughCopies:
-        """The error with the reason of each node without a copy."""
+        Raises NotEnoughCopies if fewer than `needed` copies are durable.
+        """
+        chunk = OutgoingChunk(address, data, asyncio.get_running_loop().create_future())
+        await self.spread([chunk], {}, needed, as_of, copies=copies)
+        return await chunk.enough
+
+    def not_enough(self, quorum: WriteQuorum, layout: Layout) -> NotEnoughCopies:
+        """Build the NotEnoughCopies error for a missed write quorum, with the reason why each node has no copy."""
         failures = {
             str(node): NO_ROOM if isinstance(error, StoreFull) else getattr(error, "reason", "") or str(error)
-            for node, error in tally.failures.items()
+            for node, error in quorum.failures.items()
         }
         for member in layout.storing():
-            if member.node not in tally.holding and str(member.node) not in failures:
+            if member.node not in quorum.holding and str(member.node) not in failures:
                 failures[str(member.node)] = self.peers.why_down(member.node)
-        return NotEnoughCopies(tally.needed, len(tally.holding), failures)
+        return NotEnoughCopies(quorum.needed, len(quorum.holding), failures)
 
-    # -- retrieving
+    # -- read path
 
     async def fetch(self, address: Address, *, elsewhere: bool = False, verify: bool = True) -> bytes | bytearray:
-        """An encrypted chunk, from this node if possible. Damaged copies are skipped.
+        """Return an encrypted chunk, from the local chunk store if possible and otherwise from another node.
 
-        Without `verify`, only other holders compare it with its address: for callers that decrypt it at once, which
-        detects any change. With `elsewhere`, this node's store is skipped. Placed holders are asked first, then all
-        other nodes. Damaged and missing copies are reported to their holders. ChunkNotFound: all nodes answered that
-        they have none. PeerError: some could not answer, so the chunk may exist. ChunkCorrupt: only damaged copies were
-        found.
+        The chunk's holders are tried first, then all other nodes. Damaged copies are skipped, and holders with a
+        damaged or missing copy are notified. With `remote_only`, the local chunk store is skipped. If `verify` is
+        false, this node does not check the data against its address (a remote holder still does). That is for callers
+        that decrypt the chunk immediately, which detects any corruption.
+
+        Raises ChunkNotFound if all nodes responded that they have no copy, PeerError if some did not respond so that
+        the chunk may still exist, and ChunkCorrupt if only damaged copies were found.
         """
-        patience = ReconnectWait(self.peers)
+        reconnect = ReconnectWait(self.peers)
         while True:
             lost: set[NodeId] = set()
             try:
                 return await self._fetch(address, elsewhere, verify, lost)
-            except (PeerError, ChunkCorrupt):  # a holder that is about to connect may have a good copy
-                if not await patience.pays(frozenset(lost)):
+            except (PeerError, ChunkCorrupt):  # a holder that is about to reconnect may have a good copy
+                if not await reconnect.pays(frozenset(lost)):
                     raise
 
-    async def fetch_many(self, wanted: Mapping[Address, int]) -> dict[Address, bytes | memoryview]:
-        """Small chunks, given with their sizes, with one call for this node's store and one message to each holder.
+    async def fetch_many(self, sizes: Mapping[Address, int]) -> dict[Address, bytes | memoryview]:
+        """Fetch many small chunks with one read from the local chunk store and one request per holder.
 
-        Their content is not checked. `fetch` finds those that are missing in the result, and tells why.
+        `sizes` maps each address to the chunk's encrypted size. The data is not verified. Chunks that could not be
+        fetched this way are left out of the result; call `fetch` for those, which tries all nodes and raises a specific
+        error.
         """
-        addresses = list(wanted)
+        addresses = list(sizes)
         try:
             own = await self.store.get_many(addresses)
             found: dict[Address, bytes | memoryview] = {
@@ -342,47 +387,51 @@ class ChunkManager:
             }
             rest = [address for address in addresses if address not in found]
             here = await self.store.which(rest) if rest else []
-        except DfsError:  # the disk: others may have them
+        except DfsError:  # a local disk error; `fetch` will try the other nodes
             return {}
-        asked = await self._by_nearest([address for address, is_here in zip(rest, here, strict=True) if not is_here])
-        answers = await asyncio.gather(
+        by_holder = await self._group_by_nearest(
+            [address for address, is_here in zip(rest, here, strict=True) if not is_here]
+        )
+        responses = await asyncio.gather(
             *(
-                self._get_many(node, part, sum(map(wanted.__getitem__, part)))
-                for node, addresses in asked.items()
-                for part in _parts(addresses, wanted.__getitem__)
+                self._get_many(node, part, sum(map(sizes.__getitem__, part)))
+                for node, addresses in by_holder.items()
+                for part in _message_batches(addresses, sizes.__getitem__)
             )
         )
-        for answer in answers:
-            found.update(answer)
+        for response in responses:
+            found.update(response)
         return found
 
     async def fetch_small(self, addresses: Sequence[Address], size_max: int) -> dict[Address, Buffer]:
-        """The small ones of these chunks, checked, with one message to each holder. This node's store is not asked.
+        """Fetch and verify small chunks of unknown size from other nodes, with one request per holder.
 
-        Their sizes need not be known; those that do not fit into `size_max` bytes are left out. `fetch` finds the
-        others, and tells why.
+        The local chunk store is not read. Chunks that do not fit into a total of `size_max` bytes, or that could not be
+        fetched, are left out of the result; call `fetch` for those, which tries all nodes and raises a specific error.
         """
-        asked = await self._by_nearest(addresses)
-        answers = await asyncio.gather(
+        by_holder = await self._group_by_nearest(addresses)
+        responses = await asyncio.gather(
             *(
-                self._get_many(node, part[:ASK_CHUNKS_MAX], min(size_max // len(asked), SEALED_BYTES_MAX))
-                for node, part in asked.items()
+                self._get_many(node, part[:ASK_CHUNKS_MAX], min(size_max // len(by_holder), SEALED_BYTES_MAX))
+                for node, part in by_holder.items()
             )
         )
-        found = {address: data for answer in answers for address, data in answer.items()}
+        found = {address: data for response in responses for address, data in response.items()}
         parts = await asyncio.to_thread(intact, list(found), list(found.values()))
         return {address: part for address, part in zip(found, parts, strict=True) if part}
 
-    async def _by_nearest(self, addresses: Sequence[Address]) -> dict[NodeId, list[Address]]:
-        """The nearest reachable holder of each chunk, if it sends several with one message."""
-        alive, wanted = self.peers.alive(), await self.wanted.of(addresses)
-        asked: dict[NodeId, list[Address]] = {}
+    async def _group_by_nearest(self, addresses: Sequence[Address]) -> dict[NodeId, list[Address]]:
+        """Group `addresses` by their nearest reachable holder, omitting those whose holder is too old for batch
+        requests.
+        """
+        alive, target_copies = self.peers.alive(), await self.wanted.of(addresses)
+        by_holder: dict[NodeId, list[Address]] = {}
         for address in addresses:
-            order = self._order(address, wanted.get(address, 0))
+            order = self._read_order(address, target_copies.get(address, 0))
             holder = next((node for node in order if node in alive), None)
             if holder is not None and self.peers.protocol(holder) >= CHUNKS_TOGETHER:
-                asked.setdefault(holder, []).append(address)
-        return asked
+                by_holder.setdefault(holder, []).append(address)
+        return by_holder
 
     async def _get_many(self, node: NodeId, addresses: Sequence[Address], size: int) -> dict[Address, memoryview]:
         request = FetchChunks(b"".join(address.digest for address in addresses), size)
@@ -399,37 +448,38 @@ class ChunkManager:
         }
 
     async def _fetch(self, address: Address, elsewhere: bool, verify: bool, lost: set[NodeId]) -> bytes | bytearray:
-        """One attempt of `fetch`. Adds unreachable nodes to `lost`."""
+        """Try each reachable node once for the chunk, on behalf of `fetch`. Adds the unreachable nodes to `lost`."""
         unreachable: dict[NodeId, str] = {}
         lacking: list[NodeId] = []
         corrupt: list[NodeId] = []
         copies = (await self.wanted.of([address])).get(address, 0)
-        order, reachable = self._order(address, copies), self.reachable()
+        order, reachable = self._read_order(address, copies), self.reachable()
         for node in order:
             if node not in reachable:
                 unreachable[node] = self.peers.why_down(node)
                 lost.add(node)
-        asked = [node for node in order if node in reachable and not (elsewhere and node == self.node)]
-        async with aclosing(self._answers(asked, address, verify)) as answers:
-            async for node, answer in answers:
+        to_try = [node for node in order if node in reachable and not (elsewhere and node == self.node)]
+        async with aclosing(self._hedged_requests(to_try, address, verify)) as responses:
+            async for node, response in responses:
                 try:
-                    data = await answer
+                    data = await response
                 except ChunkNotFound:
                     if not elsewhere and node in holders(address.digest, self.layout(), copies):
                         lacking.append(node)
                 except ChunkCorrupt as error:
                     corrupt.append(node)
-                    self._damaged(node, address, str(error))
-                    self._look_again([node], address)
+                    self._on_damaged(node, address, str(error))
+                    self._request_checks([node], address)
                 except DfsError as error:
                     unreachable[node] = error.reason if isinstance(error, PeerError) else str(error)
                     if isinstance(error, PeerUnreachable):
                         lost.add(node)
                 else:
-                    self._look_again(lacking, address)
+                    self._request_checks(lacking, address)
                     return data
-        # A chunk that nobody has was usually collected. Queuing it after each attempt would repeat this for ever.
-        self._look_again(lacking, address, owed=bool(corrupt or unreachable))
+        # A chunk that no node has was usually garbage collected. It is not queued for repair, because each failed
+        # repair attempt would queue it again, forever.
+        self._request_checks(lacking, address, repair=bool(corrupt or unreachable))
         if corrupt:
             names = ", ".join(node.short for node in corrupt)
             raise ChunkCorrupt(str(address), f"every reachable node that holds it ({names})")
@@ -438,44 +488,48 @@ class ChunkManager:
             raise PeerError(str(next(iter(unreachable))), f"chunk {address.short} is on no reachable node ({names})")
         raise ChunkNotFound(str(address))
 
-    async def _answers(
+    async def _hedged_requests(
         self, order: Sequence[NodeId], address: Address, verify: bool
     ) -> AsyncGenerator[tuple[NodeId, Awaitable[bytes | bytearray]], None]:
-        """Ask these nodes for the chunk, one after the other, and yield each with its answer.
+        """Request the chunk from the nodes in `order`, one after another, and yield each node with its awaitable
+        response.
 
-        While one takes its time, the next one is asked, too. If that is quicker, the slow one is avoided for a while.
+        Requests are hedged: if a node is slow to respond, the next one is queried as well. If that one responds first,
+        the slow node is avoided for a while.
         """
-        left, asked = deque(order), dict[asyncio.Future[bytes | bytearray], NodeId]()
+        left, pending = deque(order), dict[asyncio.Future[bytes | bytearray], NodeId]()
         try:
-            while left or asked:
-                if not asked and left[0] == self.node:
+            while left or pending:
+                if not pending and left[0] == self.node:
                     yield self.node, self._get(left.popleft(), address, verify)
                     continue
-                if left and len(asked) < 2:
+                if left and len(pending) < 2:
                     node = left.popleft()
-                    asked[asyncio.ensure_future(self._get(node, address, verify))] = node
-                waits = self._patience_s(asked.values(), left[0]) if left and len(asked) < 2 else None
-                done, _ = await asyncio.wait(asked, timeout=waits, return_when=asyncio.FIRST_COMPLETED)
-                for answer in done:
-                    node = asked.pop(answer)
-                    if answer.exception() is None:
+                    pending[asyncio.ensure_future(self._get(node, address, verify))] = node
+                delay_s = self._hedge_delay_s(pending.values(), left[0]) if left and len(pending) < 2 else None
+                done, _ = await asyncio.wait(pending, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
+                for response in done:
+                    node = pending.pop(response)
+                    if response.exception() is None:
                         avoided_until = asyncio.get_running_loop().time() + AVOIDED_S
-                        self._slow_until |= {asked[slow]: avoided_until for slow in asked.keys() - done}
-                    yield node, answer
+                        self._slow_until |= {pending[slow]: avoided_until for slow in pending.keys() - done}
+                    yield node, response
         finally:
-            for answer in asked:
-                answer.cancel()
-            await asyncio.gather(*asked, return_exceptions=True)
+            for response in pending:
+                response.cancel()
+            await asyncio.gather(*pending, return_exceptions=True)
 
-    def _patience_s(self, asked: Iterable[NodeId], following: NodeId) -> float:
-        """How long `asked` may take until `following` is asked, too."""
-        if any(map(self.distance, asked)):
+    def _hedge_delay_s(self, pending: Iterable[NodeId], next_node: NodeId) -> float:
+        """Return how many seconds to wait for the `pending` nodes before also requesting the chunk from `next_node`."""
+        if any(map(self.distance, pending)):
             return FAR_PATIENCE_S
-        return FARTHER_PATIENCE_S if self.distance(following) else NEAR_PATIENCE_S
+        return FARTHER_PATIENCE_S if self.distance(next_node) else NEAR_PATIENCE_S
 
-    def _order(self, address: Address, copies: int) -> list[NodeId]:
-        """This node, the placed holders, nearest first and slow ones last, their replacements, then all others that may
-        have a copy.
+    def _read_order(self, address: Address, copies: int) -> list[NodeId]:
+        """Return the nodes from which to try reading a chunk, best first.
+
+        The order is: this node; the chunk's holders, nearest first and recently slow ones last; their stand-ins in
+        placement order; and all other nodes that may have a copy.
         """
         layout, now = self.layout(), asyncio.get_running_loop().time()
         order, count = ranked(address.digest, layout, copies), layout.wanted_copies(copies)
@@ -495,63 +549,65 @@ class ChunkManager:
             raise ChunkCorrupt(str(address), node.short)
         return data
 
-    def _look_again(self, nodes: Sequence[NodeId], address: Address, *, owed: bool = True) -> None:
-        """Let holders check their copies in the background. `owed`: they should get one."""
+    def _request_checks(self, nodes: Sequence[NodeId], address: Address, *, repair: bool = True) -> None:
+        """Have `nodes` check their copy of the chunk in the background. With `repair`, queue a repair for each that has
+        none.
+        """
         for node in nodes:
             if node != self.node:
-                task = asyncio.create_task(self._ask_check(node, address, owed), name=f"check-{str(address)[:8]}")
+                task = asyncio.create_task(self._request_check(node, address, repair), name=f"check-{str(address)[:8]}")
                 self._checks.add(task)
                 task.add_done_callback(self._checks.discard)
-            elif owed:
+            elif repair:
                 self.missed(address, node)
 
-    async def _ask_check(self, node: NodeId, address: Address, owed: bool) -> None:
+    async def _request_check(self, node: NodeId, address: Address, repair: bool) -> None:
         try:
-            answer = await self.peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
+            response = await self.peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
             return
-        assert isinstance(answer, ChunkChecked)
-        if answer.damaged:
-            self._damaged(node, address, "a damaged copy was found and set aside")
-        if owed and not answer.held:
+        assert isinstance(response, ChunkChecked)
+        if response.damaged:
+            self._on_damaged(node, address, "a damaged copy was found and quarantined")
+        if repair and not response.held:
             self.missed(address, node)
 
     async def close(self) -> None:
-        """Stop the background requests."""
+        """Cancel the background requests for copy checks and deferred fsyncs."""
         await self.late.close()
         for task in list(self._checks):
             task.cancel()
         await asyncio.gather(*self._checks, return_exceptions=True)
 
 
-class _Sent:
-    """One chunk while it is sent to its holders."""
+class _ChunkTransfer:
+    """The state of one chunk while it is being sent to its holders."""
 
-    def __init__(self, parcel: OutgoingChunk, tally: WriteQuorum, as_of: int) -> None:
-        self.address, self.data, self.enough = parcel
+    def __init__(self, chunk: OutgoingChunk, tally: WriteQuorum, as_of: int) -> None:
+        self.address, self.data, self.enough = chunk
         self.tally = tally
         self.placed = Placed(self.address, len(self.data), as_of=as_of)
-        self.unsynced: set[NodeId] = set()  # holders with an unsynced copy
-        self.passer: NodeId | None = None  # the holder that sends it to the others
+        self.unsynced: set[NodeId] = set()  # holders that deferred the fsync of their copy
+        self.passer: NodeId | None = None  # the holder that forwards the chunk to the remaining holders
 
     @property
     def is_safe(self) -> bool:
         return self.tally.is_enough
 
     def count_copies(self) -> None:
-        """Count the durable copies, and tell the store when they are enough."""
+        """Update the set of durable holders, and resolve the chunk's future once the write quorum is reached."""
         self.placed.holders = set(self.tally.holding)
         if self.is_safe and not self.enough.done():
             self.enough.set_result(self.placed)
 
 
-class _Spreading:
-    """The sends of some chunks. Each holder gets its chunks together."""
+class _Replication:
+    """The state of one `ChunkManager.replicate` call, which sends a set of chunks in one batch per holder."""
 
     def __init__(
         self,
         chunks: ChunkManager,
-        parcels: Sequence[OutgoingChunk],
+        outgoing: Sequence[OutgoingChunk],
         known: Mapping[NodeId, set[Address]],
         needed: int,
         as_of: int,
@@ -559,151 +615,164 @@ class _Spreading:
         whole: memoryview | None,
     ) -> None:
         self._chunks, self._known, self._needed, self._as_of = chunks, known, needed, as_of
-        self._whole, self._number = whole, copies
+        self._contiguous, self._requested_copies = whole, copies
         self._layout = chunks.layout()
         self._copies = self._layout.wanted_copies(copies)
-        self._all: list[_Sent] = []
-        plans = chunks.plans((parcel.address for parcel in parcels), needed, copies)
-        for parcel in parcels:
-            order, copies = plans[parcel.address]
-            self._all.append(_Sent(parcel, WriteQuorum(order, copies=copies, needed=needed), as_of))
-        self._sends: dict[asyncio.Task[bool], tuple[NodeId, Sequence[_Sent]]] = {}
+        self._transfers: list[_ChunkTransfer] = []
+        plans = chunks.plans((chunk.address for chunk in outgoing), needed, copies)
+        for chunk in outgoing:
+            order, copies = plans[chunk.address]
+            self._transfers.append(_ChunkTransfer(chunk, WriteQuorum(order, copies=copies, needed=needed), as_of))
+        self._sends: dict[asyncio.Task[bool], tuple[NodeId, Sequence[_ChunkTransfer]]] = {}
 
     async def run(self, *, hurry: bool) -> None:
-        """As `ChunkManager.spread`."""
+        """Send the chunks until all sends have ended and each chunk has its write quorum or no node is left to try."""
         chunks = self._chunks
-        patience = ReconnectWait(chunks.peers)
+        reconnect = ReconnectWait(chunks.peers)
         try:
             while True:
                 self._send(hurry=hurry)
-                hurry = True  # the next nodes replace failed ones
-                for each in self._all:
+                hurry = True  # later sends replace failed ones, so they may be needed for the quorum
+                for each in self._transfers:
                     each.count_copies()
                 if self._sends:
-                    await self._next_answers()
-                elif not (unsafe := [each for each in self._all if not each.is_safe]):
+                    await self._process_responses()
+                elif not (below_quorum := [each for each in self._transfers if not each.is_safe]):
                     break
-                elif any(each.unsynced for each in unsafe):
-                    self._settle(unsafe)
-                elif await patience.pays(frozenset().union(*map(self._lost, unsafe))):
-                    for each in unsafe:
-                        order = chunks.orders([each.address], self._number)[each.address]
-                        again = [node for node in order if _may_take(each.tally, node)]
+                elif any(each.unsynced for each in below_quorum):
+                    self._force_fsync(below_quorum)
+                elif await reconnect.pays(frozenset().union(*map(self._retry_candidates, below_quorum))):
+                    for each in below_quorum:
+                        order = chunks.orders([each.address], self._requested_copies)[each.address]
+                        again = [node for node in order if _may_receive(each.tally, node)]
                         each.tally.again(again)
                 else:
                     break
         finally:
             for task in self._sends:
                 task.cancel()
-            await finished(asyncio.gather(*self._sends, return_exceptions=True))  # they use the data
-        for each in self._all:
+            # The sends use the caller's buffer until they end.
+            await finished(asyncio.gather(*self._sends, return_exceptions=True))
+        for each in self._transfers:
             self._finish(each)
 
-    def _finish(self, one: _Sent) -> None:
-        placed = one.placed
-        placed.late = frozenset(one.unsynced)
+    def _finish(self, transfer: _ChunkTransfer) -> None:
+        placed = transfer.placed
+        placed.late = frozenset(transfer.unsynced)
         placed.everywhere = len(placed.holders) >= self._copies
-        if not one.enough.done():
-            one.enough.set_exception(self._chunks.not_enough(one.tally, self._layout))
+        if not transfer.enough.done():
+            transfer.enough.set_exception(self._chunks.not_enough(transfer.tally, self._layout))
         if placed.holders:
-            passed = one.passer in placed.holders  # to all but this node
-            for node in holders(one.address.digest, self._layout, self._number):
-                if node not in placed.holders | placed.late and (not passed or node == self._chunks.node):
-                    self._chunks.missed(one.address, node)
+            forwarded = transfer.passer in placed.holders  # it forwards the chunk to every holder except this node
+            for node in holders(transfer.address.digest, self._layout, self._requested_copies):
+                if node not in placed.holders | placed.late and (not forwarded or node == self._chunks.node):
+                    self._chunks.missed(transfer.address, node)
 
     def _send(self, *, hurry: bool) -> None:
-        """Send each chunk to the nodes that should have it now. Without `hurry`, only this node and the best others
-        sync it at once.
+        """Start sending each chunk to the nodes that its `WriteQuorum` selects next.
+
+        If `fsync_all` is false, only a write quorum of nodes, preferably including this one, must fsync immediately.
         """
-        outgoing: dict[tuple[NodeId, bool, bool], list[_Sent]] = {}
-        for each in self._all:
+        by_target: dict[tuple[NodeId, bool, bool], list[_ChunkTransfer]] = {}
+        for each in self._transfers:
             taken = each.tally.take()
             if taken and each.tally.copies < self._copies:
-                each.passer = next((node for node in reversed(taken) if self._may_pass(node, each)), None)
+                each.passer = next((node for node in reversed(taken) if self._can_forward(node, each)), None)
             later = () if hurry else sorted(taken, key=lambda node: node != self._chunks.node)[self._needed :]
             for node in taken:
                 if each.address in self._known.get(node, ()):
                     each.tally.succeed(node)
                 else:
                     each.placed.sent += len(each.data)
-                    outgoing.setdefault((node, node in later, node == each.passer), []).append(each)
-        for (node, is_later, passes), parcels in outgoing.items():
-            for part in self._together(node, parcels, later=is_later):
-                sending = asyncio.create_task(self._put(node, part, later=is_later, pass_on=passes))
+                    by_target.setdefault((node, node in later, node == each.passer), []).append(each)
+        for (node, is_later, forwards), transfers in by_target.items():
+            for part in self._batches_for(node, transfers, later=is_later):
+                sending = asyncio.create_task(self._put(node, part, later=is_later, pass_on=forwards))
                 self._sends[sending] = node, part
 
-    def _may_pass(self, node: NodeId, one: _Sent) -> bool:
+    def _can_forward(self, node: NodeId, transfer: _ChunkTransfer) -> bool:
         peers = self._chunks.peers
-        here = node == self._chunks.node or one.address in self._known.get(node, ())
-        return not here and peers.protocol(node) >= PASSED_ON
+        has_chunk = node == self._chunks.node or transfer.address in self._known.get(node, ())
+        return not has_chunk and peers.protocol(node) >= PASSED_ON
 
-    def _together(self, node: NodeId, parcels: Sequence[_Sent], *, later: bool) -> Iterable[Sequence[_Sent]]:
-        """The chunks that are sent to `node` with one message, or written here at once."""
+    def _batches_for(
+        self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool
+    ) -> Iterable[Sequence[_ChunkTransfer]]:
+        """Split the chunks for `node` into batches, each of which is one message or one write to the local chunk
+        store.
+        """
         if node == self._chunks.node:
-            return [parcels]
+            return [transfers]
         if later or self._chunks.peers.protocol(node) < CHUNKS_TOGETHER:
-            return [[parcel] for parcel in parcels]
-        return _parts(parcels, lambda parcel: len(parcel.data))
+            return [[transfer] for transfer in transfers]
+        return _message_batches(transfers, lambda transfer: len(transfer.data))
 
-    async def _next_answers(self) -> None:
-        needs_more = [each for each in self._all if each.unsynced and not each.is_safe]
+    async def _process_responses(self) -> None:
+        needs_more = [each for each in self._transfers if each.unsynced and not each.is_safe]
         done, _ = await asyncio.wait(
             self._sends, return_when=asyncio.FIRST_COMPLETED, timeout=SETTLE_AFTER_S if needs_more else None
         )
         if not done:
-            self._settle(needs_more)
+            self._force_fsync(needs_more)
         for task in done:
-            node, parcels = self._sends.pop(task)
+            node, transfers = self._sends.pop(task)
             error = task.exception()
             if error is not None and not isinstance(error, DfsError):
                 raise error
-            for parcel in parcels:
+            for transfer in transfers:
                 if isinstance(error, DfsError):
-                    parcel.tally.fail(node, error)
+                    transfer.tally.fail(node, error)
                 elif task.result():
-                    parcel.tally.succeed(node)
+                    transfer.tally.succeed(node)
                 else:
-                    parcel.unsynced.add(node)
+                    transfer.unsynced.add(node)
 
-    async def _put(self, node: NodeId, parcels: Sequence[_Sent], *, later: bool, pass_on: bool) -> bool:
-        """Send chunks to `node` until they are durable. False: they will be synced later. PeerError, StoreError."""
+    async def _put(self, node: NodeId, transfers: Sequence[_ChunkTransfer], *, later: bool, pass_on: bool) -> bool:
+        """Store chunks on `node`. Return True if they are durable there, or False if the node deferred the fsync.
+
+        Raises PeerError if the node cannot be reached, and StoreError if it cannot write the chunks.
+        """
         if node == self._chunks.node:
             await self._chunks.fence.reach(self._as_of)
-            if len(parcels) == 1:  # never verified: the data was just hashed
-                await self._chunks.store.put(parcels[0].address, parcels[0].data, verify=False)
+            if len(transfers) == 1:  # no verification is needed, since the data was just hashed
+                await self._chunks.store.put(transfers[0].address, transfers[0].data, verify=False)
             else:
-                together = [(parcel.address, parcel.data) for parcel in parcels]
-                await self._chunks.store.put_many(together, verify=False)
+                batch = [(transfer.address, transfer.data) for transfer in transfers]
+                await self._chunks.store.put_many(batch, verify=False)
             return True
         request: Message
         data: Buffer
-        if len(parcels) == 1:
-            data = parcels[0].data
-            request = StoreChunk(parcels[0].address.digest, len(data), self._as_of, later, pass_on, self._number)
+        if len(transfers) == 1:
+            data = transfers[0].data
+            request = StoreChunk(
+                transfers[0].address.digest, len(data), self._as_of, later, pass_on, self._requested_copies
+            )
         else:
-            if self._whole is not None and len(parcels) == len(self._all):
-                data = self._whole
+            if self._contiguous is not None and len(transfers) == len(self._transfers):
+                data = self._contiguous
             else:
-                data = await asyncio.to_thread(b"".join, [parcel.data for parcel in parcels])
-            addresses = b"".join(parcel.address.digest for parcel in parcels)
-            sizes = [len(parcel.data) for parcel in parcels]
-            request = StoreChunks(addresses, sizes, len(data), self._as_of, pass_on, self._number)
+                data = await asyncio.to_thread(b"".join, [transfer.data for transfer in transfers])
+            addresses = b"".join(transfer.address.digest for transfer in transfers)
+            sizes = [len(transfer.data) for transfer in transfers]
+            request = StoreChunks(addresses, sizes, len(data), self._as_of, pass_on, self._requested_copies)
         reply = await self._chunks.peers.send_bytes(node, request, data, timeout_s=SEND_TIMEOUT_S)
         return not isinstance(reply, Stored) or reply.durable
 
-    def _settle(self, parcels: Sequence[_Sent]) -> None:
-        """Let holders sync their copies now, since they are needed."""
+    def _force_fsync(self, transfers: Sequence[_ChunkTransfer]) -> None:
+        """Request the holders that deferred the fsync of these chunks to flush them now, to reach the write quorum."""
 
-        async def settle(node: NodeId, parcel: _Sent) -> bool:
-            if not await self._chunks.late.settle(node, parcel.address, self._as_of):
-                raise ChunkNotFound(str(parcel.address), f"{node.short} has lost it")
+        async def settle(node: NodeId, transfer: _ChunkTransfer) -> bool:
+            if not await self._chunks.late.settle(node, transfer.address, self._as_of):
+                raise ChunkNotFound(str(transfer.address), f"{node.short} lost its copy before flushing it to disk")
             return True
 
-        for parcel in parcels:
-            for node in sorted(parcel.unsynced):
-                self._sends[asyncio.create_task(settle(node, parcel))] = node, [parcel]
-            parcel.unsynced.clear()
+        for transfer in transfers:
+            for node in sorted(transfer.unsynced):
+                self._sends[asyncio.create_task(settle(node, transfer))] = node, [transfer]
+            transfer.unsynced.clear()
 
-    def _lost(self, one: _Sent) -> frozenset[NodeId]:
-        """Nodes that could take the chunk but are unreachable, or were lost while it was sent."""
-        return frozenset(member.node for member in self._layout.storing() if _may_take(one.tally, member.node))
+    def _retry_candidates(self, transfer: _ChunkTransfer) -> frozenset[NodeId]:
+        """Return the storing nodes that may still accept the chunk: those that were unreachable or disconnected
+        mid-send.
+        """
+        return frozenset(member.node for member in self._layout.storing() if _may_receive(transfer.tally, member.node))

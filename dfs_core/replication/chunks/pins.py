@@ -1,7 +1,7 @@
-"""Chunks that stores of this node count on, and that the log does not refer to yet.
+"""Pin the chunks of uploads in progress, so that they are not deleted before the log references them.
 
-Two kinds of deletions ask all full nodes first: of the chunks of a failed store
-(`server/maintenance/aborted_uploads.py`), and of surplus copies, where folders have numbers of their own
+Two kinds of deletion check the pins on all full nodes first: deleting the chunks of a failed upload
+(`server/maintenance/aborted_uploads.py`), and deleting surplus copies where folders have their own number of copies
 (`workers/resync.py`).
 """
 
@@ -19,52 +19,65 @@ from dfs_core.model.ids import Address, NodeId, split_addresses
 if TYPE_CHECKING:
     from dfs_core.replication.chunks.manager import ChunkManager
 
-LEAVE_S = 3.0  # in which a verdict is in the log of every node that can store, and a surplus copy is deleted
-ANSWER_S = 2.0  # less than new stores wait
+# How long uploads wait for an approved deletion: enough for its deletion record to reach the log of every node that
+# accepts uploads, or for a surplus copy to be deleted.
+LEAVE_S = 3.0
+ANSWER_S = 2.0  # shorter than the wait above, so that an approval is still valid when it arrives
 
 
 class ChunkPins:
-    """Other nodes ask this before they have chunks of a failed store deleted."""
+    """The chunks that uploads on this node have pinned, and the chunks whose deletion this node recently approved."""
 
     def __init__(self) -> None:
-        self._stores: dict[object, set[Address]] = {}
-        self._leaving: dict[Address, float] = {}  # until when stores do not ask for copies of these chunks
+        self._pinned: dict[object, set[Address]] = {}
+        self._deleting_until: dict[
+            Address, float
+        ] = {}  # chunks approved for deletion, and until when uploads must wait
 
-    def add(self, store: object, addresses: Iterable[Address]) -> None:
-        """A store will count on copies of these chunks."""
-        self._stores.setdefault(store, set()).update(addresses)
+    def add(self, owner: object, addresses: Iterable[Address]) -> None:
+        """Pin `addresses` on behalf of `owner`, an upload or one of its batches, until `unpin(owner)` is called."""
+        self._pinned.setdefault(owner, set()).update(addresses)
 
     async def settled(self, addresses: Collection[Address]) -> None:
-        """Wait if these chunks are about to be deleted. Then ask who has them."""
-        until = max((self._leaving.get(address, 0.0) for address in addresses), default=0.0)
+        """Wait until recently approved deletions of these chunks have had time to finish.
+
+        An upload calls this before it queries the holders, so that it does not count a copy that is about to be
+        deleted.
+        """
+        until = max((self._deleting_until.get(address, 0.0) for address in addresses), default=0.0)
         await asyncio.sleep(max(0.0, until - asyncio.get_running_loop().time()))
 
-    def end(self, store: object) -> None:
-        """The log refers to the chunks of this store, or it has ended."""
-        self._stores.pop(store, None)
+    def end(self, owner: object) -> None:
+        """Remove all pins of `owner`, because the log now references its chunks or the upload has ended."""
+        self._pinned.pop(owner, None)
 
     def release(self, addresses: Sequence[Address]) -> list[bool]:
-        """Which of these chunks no store counts on. New stores do not count on them either for `LEAVE_S`."""
+        """Return for each of `addresses` whether it is unpinned and may therefore be deleted.
+
+        New uploads of the approved chunks then wait for `DELETION_WAIT_S`, to let the deletion finish.
+        """
         now = asyncio.get_running_loop().time()
-        free = [not self._is_counted_on(address) for address in addresses]
-        self._leaving = {address: until for address, until in self._leaving.items() if until > now}
-        self._leaving |= dict.fromkeys(compress(addresses, free), now + LEAVE_S)
+        free = [not self._is_pinned(address) for address in addresses]
+        self._deleting_until = {address: until for address, until in self._deleting_until.items() if until > now}
+        self._deleting_until |= dict.fromkeys(compress(addresses, free), now + LEAVE_S)
         return free
 
-    def _is_counted_on(self, address: Address) -> bool:
-        return any(address in counted for counted in self._stores.values())
+    def _is_pinned(self, address: Address) -> bool:
+        return any(address in pinned for pinned in self._pinned.values())
 
 
 async def answer(chunks: ChunkManager, request: AskRelied) -> list[bool]:
-    """Whether this full node has no objection against deleting each of these chunks, or its surplus copies."""
+    """Return for each chunk in `request` whether this full node approves deleting it, or its surplus copies."""
     addresses = [Address(each) for each in split_addresses(request.addresses)]
     free = chunks.relied.release(addresses)
     if not request.copies:
         return free
-    # Read after `release`: a store that has ended by then is in the catalog, and later ones ask for copies again.
-    wanted, usual = await chunks.wanted.of(addresses), chunks.layout().copies
+    # Read the catalog only after `approve_deletion`: an upload that ended before it is in the catalog by now, and a
+    # later upload queries the holders again.
+    targets, default = await chunks.wanted.of(addresses), chunks.layout().copies
     enough = (
-        wanted.get(each, usual) <= (copies or usual) for each, copies in zip(addresses, request.copies, strict=True)
+        targets.get(each, default) <= (copies or default)
+        for each, copies in zip(addresses, request.copies, strict=True)
     )
     return [is_free and is_enough for is_free, is_enough in zip(free, enough, strict=True)]
 
@@ -72,28 +85,29 @@ async def answer(chunks: ChunkManager, request: AskRelied) -> list[bool]:
 async def ask_all(
     chunks: ChunkManager, request: AskRelied, *, insists: bool = False, only_here: bool = False
 ) -> list[bool]:
-    """Whether no full node objects, for each chunk. `only_here`: nodes that are away are not asked.
+    """Return for each chunk in `request` whether all full nodes approve its deletion.
 
-    DfsError: one cannot be asked. With `insists`, this does not matter.
+    With `only_reachable`, unreachable nodes are skipped unless they are expected to reconnect soon. Raises DfsError if
+    a node cannot be queried, unless `ignore_errors` is set, in which case that node counts as approving.
     """
-    here = chunks.reachable() | chunks.peers.returning()
+    reachable = chunks.reachable() | chunks.peers.returning()
     members = chunks.layout().members
     full = [each.node for each in members if each.holds_secrets and each.listed and each.state != "out"]
-    full = [node for node in full if node in here or not only_here]
-    answers = await asyncio.gather(*(_ask(chunks, node, request, insists) for node in full))
+    full = [node for node in full if node in reachable or not only_here]
+    answers = await asyncio.gather(*(_query_node(chunks, node, request, insists) for node in full))
     return [all(flags) for flags in zip(*answers, strict=True)]
 
 
-async def _ask(chunks: ChunkManager, node: NodeId, request: AskRelied, insists: bool) -> Sequence[int]:
+async def _query_node(chunks: ChunkManager, node: NodeId, request: AskRelied, ignore_errors: bool) -> Sequence[int]:
     if node == chunks.node:
         return await answer(chunks, request)
     try:
         if chunks.peers.protocol(node) < KNOWS_SPACE:
-            raise DfsError(f"{node.short} cannot be asked")
-        told = await chunks.peers.call(node, request, timeout_s=ANSWER_S)
+            raise DfsError(f"{node.short} is unreachable, or too old to report which chunks its uploads use")
+        reply = await chunks.peers.call(node, request, timeout_s=ANSWER_S)
     except DfsError:
-        if insists:
+        if ignore_errors:
             return [1] * (len(request.addresses) // Address.size)
         raise
-    assert isinstance(told, ReliedTold)
-    return told.free
+    assert isinstance(reply, ReliedTold)
+    return reply.free

@@ -1,7 +1,10 @@
-"""Reading copies again: for `verify`, for confirmations before a copy is deleted, and after a reader's report.
+"""Verify copies of chunks by reading them back from disk.
 
-A holder moves a damaged copy away and fetches a good one by itself, and missing copies are queued. Verifying therefore
-also repairs; the result describes the state before.
+This is used by the `verify` command, to confirm the remaining copies before a surplus copy is deleted, and after a
+reader has reported a bad copy.
+
+A holder that finds a damaged copy quarantines it and fetches a good one, and missing copies are queued for repair.
+Verifying therefore also repairs; the result describes the state before the repair.
 """
 
 from __future__ import annotations
@@ -24,9 +27,12 @@ from dfs_core.transport.mesh import Mesh
 async def reread(
     store: ChunkStore, address: Address, damaged_here: Callable[[Address, str], Awaitable[None]]
 ) -> ChunkChecked:
-    """The state of a copy. A damaged one was handled by `damaged_here`. StoreError: the disk cannot be read."""
+    """Read the local copy of a chunk from disk, and return whether it is intact, damaged or missing.
+
+    `on_damaged` is awaited for a damaged copy. Raises StoreError if the disk cannot be read.
+    """
     if not await store.has(address):
-        await store.settle([address])  # a copy that a power cut would undo is none
+        await store.settle([address])  # a copy counts only if it would survive a power failure
     try:
         await store.get(address)
     except ChunkNotFound:
@@ -37,14 +43,14 @@ async def reread(
     return ChunkChecked(held=True, damaged=False)
 
 
-AT_ONCE = 16  # chunks read at the same time, each by all holders
+AT_ONCE = 16  # chunks that are verified concurrently, each on all its holders
 
-GROUP = 256  # chunks in one question to holders
+GROUP = 256  # chunks per query to the holders
 
 
 @dataclass(slots=True)
 class Verified:
-    """The numbers of copies and chunks by their state."""
+    """The result of a verification. `lost` counts the chunks without any good copy; the other fields count copies."""
 
     good: int = 0
     damaged: int = 0
@@ -54,7 +60,7 @@ class Verified:
 
 
 class Verifier:
-    """Lets all holders read their copies again."""
+    """Verifies chunks across the cluster by having every holder read its copy back from disk."""
 
     def __init__(
         self,
@@ -67,61 +73,70 @@ class Verifier:
         damaged_here: Callable[[Address, str], Awaitable[None]],
         owe: Callable[[Address, NodeId], None],
     ) -> None:
-        """`damaged_here` handles a damaged copy of this node; `owe` is called for each missing one."""
+        """Create the verifier.
+
+        `on_damaged` handles a damaged copy on this node. `on_missing(address, node)` is called for each copy that a
+        holder lacks.
+        """
         self._node, self._store, self._chunks = node, store, chunks
         self._peers, self._members = peers, members
-        self._damaged_here, self._owe = damaged_here, owe
+        self._on_damaged, self._on_missing = damaged_here, owe
 
     async def verify(self, addresses: Sequence[Address], progress: Callable[[int], Awaitable[None]]) -> Verified:
-        """Check all copies of these chunks. `progress` is called with the number of checked chunks."""
-        found = Verified()
+        """Verify all copies of these chunks. `progress` is called with the number of chunks checked so far."""
+        counts = Verified()
         distinct = list(dict.fromkeys(addresses))
         for start in range(0, len(distinct), GROUP):
-            group = distinct[start : start + GROUP]
+            batch = distinct[start : start + GROUP]
             nodes = {member.node for member in self._members.layout.members if member.stores_chunks and member.listed}
-            held = await self._chunks.held_by(group, nodes & self._chunks.reachable(), 0)  # 0: not relied on
-            wanted = await self._chunks.wanted.of(group)
-            for first in range(0, len(group), AT_ONCE):
-                some = group[first : first + AT_ONCE]
-                await asyncio.gather(*(self._verify(address, wanted.get(address, 0), held, found) for address in some))
+            # Any `as_of` will do, because no commit depends on the result.
+            held = await self._chunks.held_by(batch, nodes & self._chunks.reachable(), 0)
+            targets = await self._chunks.wanted.of(batch)
+            for first in range(0, len(batch), AT_ONCE):
+                some = batch[first : first + AT_ONCE]
+                await asyncio.gather(
+                    *(self._verify(address, targets.get(address, 0), held, counts) for address in some)
+                )
                 await progress(start + first + len(some))
-        return found
+        return counts
 
-    async def _verify(self, address: Address, copies: int, held: dict[NodeId, set[Address]], found: Verified) -> None:
+    async def _verify(self, address: Address, copies: int, held: dict[NodeId, set[Address]], counts: Verified) -> None:
         placed = holders(address.digest, self._members.layout, copies)
         extra = sorted(node for node, addresses in held.items() if address in addresses and node not in placed)
         good = 0
-        for node, answer in await self._check_all(address, [*placed, *extra]):
-            if answer is None:
-                found.unreachable += 1
-            elif answer.damaged:
-                found.damaged += 1
-            elif answer.held:
+        for node, response in await self._check_all(address, [*placed, *extra]):
+            if response is None:
+                counts.unreachable += 1
+            elif response.damaged:
+                counts.damaged += 1
+            elif response.held:
                 good += 1
             elif node in placed:
-                found.missing += 1
-                self._owe(address, node)
-        found.good += good
-        found.lost += good == 0
+                counts.missing += 1
+                self._on_missing(address, node)
+        counts.good += good
+        counts.lost += good == 0
 
     async def _check_all(self, address: Address, nodes: Sequence[NodeId]) -> list[tuple[NodeId, ChunkChecked | None]]:
-        answers = await asyncio.gather(*(self._check(address, node) for node in nodes))
-        return list(zip(nodes, answers, strict=True))
+        responses = await asyncio.gather(*(self._check(address, node) for node in nodes))
+        return list(zip(nodes, responses, strict=True))
 
     async def _check(self, address: Address, node: NodeId) -> ChunkChecked | None:
-        """The state of the node's copy; None: it does not answer."""
+        """Have `node` read its copy of the chunk, and return the result, or None if the node fails or does not
+        respond.
+        """
         try:
             if node == self._node:
-                return await reread(self._store, address, self._damaged_here)
-            answer = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
+                return await reread(self._store, address, self._on_damaged)
+            response = await self._peers.call(node, CheckChunk(address.digest), timeout_s=CHECK_TIMEOUT_S)
         except DfsError:
             return None
-        assert isinstance(answer, ChunkChecked)
-        return answer
+        assert isinstance(response, ChunkChecked)
+        return response
 
 
 class AddressLocks:
-    """A lock for each address, so that a confirmation and a deletion of the same chunk cannot overlap."""
+    """One lock per chunk address, so that confirming a copy and deleting it cannot overlap."""
 
     def __init__(self) -> None:
         self._locks: dict[Address, asyncio.Lock] = {}
@@ -129,7 +144,7 @@ class AddressLocks:
 
     @asynccontextmanager
     async def hold(self, address: Address) -> AsyncIterator[None]:
-        """Hold the lock of this address within the block. Not reentrant."""
+        """Hold the lock for `address` for the duration of the block. The lock is not reentrant."""
         lock = self._locks.setdefault(address, asyncio.Lock())
         self._users[address] = self._users.get(address, 0) + 1
         try:

@@ -1,1 +1,1 @@
-"""Files: storing, retrieving, copying and removing versions."""
+"""Operations on files: uploading, downloading, copying and removing versions."""

@@ -1,5 +1,7 @@
-"""Retrieving many files together: their versions are looked up in one call, and their chunks are read in one call, or
-with one message to each holder, and decrypted in one call.
+"""Download many small files as one batch.
+
+The versions are looked up in one catalog call. Their chunks are read in one call to the local chunk store, or with one
+request per holder, and are then decrypted in one call.
 """
 
 from __future__ import annotations
@@ -21,14 +23,14 @@ Content = bytes | memoryview
 
 
 class _Part(NamedTuple):
-    """A chunk of a file, and the secret epoch of its manifest page."""
+    """A reference to one chunk of a file, with the secret epoch needed to decrypt it."""
 
     ref: ChunkRef
     epoch: int
 
 
 class Whole(NamedTuple):
-    """A complete file. The client compares its content with the hash in the head."""
+    """The complete content of a file, in pieces. The client verifies it against the hash in `head`."""
 
     head: Head
     content: Sequence[Content]
@@ -37,20 +39,23 @@ class Whole(NamedTuple):
 def retrieved_together(
     reader: FileReader, files: Sequence[tuple[str, int]], size_max: int
 ) -> contextlib.AbstractAsyncContextManager[list[Whole | None]]:
-    """The contents of these versions (key, number). They occupy the reader's window within the block.
+    """Return a context manager that looks up and reads these versions, each given as (key, version number).
 
-    None: retrieve this one alone, which tells the reason if that fails, too. It is missing, damaged or out of reach, or
-    larger than what the files before it have left of `size_max`.
+    The contents count against the reader's memory window until the block ends.
+
+    An entry is None if the file is missing, damaged or unreachable, or does not fit into what the earlier files left of
+    `size_max` bytes. Download such a file on its own, which raises a specific error if it fails again.
     """
-    return _read(reader, lambda: _opened(reader, files, size_max))
+    return _read(reader, lambda: _open_versions(reader, files, size_max))
 
 
 def read_together(
     reader: FileReader, files: Sequence[OpenVersion | None]
 ) -> contextlib.AbstractAsyncContextManager[list[Whole | None]]:
-    """As `retrieved_together`, for a few MiB of versions that are looked up already, with at most one manifest page.
+    """Return a context manager that reads versions that are already looked up, with None for each that cannot be read.
 
-    This does not wait for large files that others retrieve.
+    Unlike `read_batch`, this overdraws the reader's memory window instead of waiting behind large downloads. The
+    versions must therefore total only a few MiB, and each must have at most one manifest page.
     """
     return _read(reader, lambda: files, waits=False)
 
@@ -59,7 +64,7 @@ def read_together(
 async def _read(
     reader: FileReader, look_up: Callable[[], Sequence[OpenVersion | None]], *, waits: bool = True
 ) -> AsyncIterator[list[Whole | None]]:
-    found = await asyncio.to_thread(lambda: _with_parts(reader, look_up()))
+    found = await asyncio.to_thread(lambda: _open_manifests(reader, look_up()))
     parts = [part for one in found if one is not None for part in one[1]]
     size = sum(part.ref.length for part in parts)
     if waits:
@@ -67,14 +72,14 @@ async def _read(
     else:
         reader.window.overdraw(size)
     try:
-        contents = await _contents(reader, parts) if parts else {}
-        yield [None if one is None else _whole(*one, contents) for one in found]
+        contents = await _read_chunks(reader, parts) if parts else {}
+        yield [None if one is None else _assemble(*one, contents) for one in found]
     finally:
         reader.window.give_back(size)
 
 
-def _opened(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int) -> list[OpenVersion | None]:
-    """Look up these versions. Blocks."""
+def _open_versions(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int) -> list[OpenVersion | None]:
+    """Look up these versions and decrypt their heads, with None for each that cannot be batched. Does blocking I/O."""
     opened: list[OpenVersion | None] = []
     for version in reader.catalog.versions(files):
         one = None
@@ -86,20 +91,25 @@ def _opened(reader: FileReader, files: Sequence[tuple[str, int]], size_max: int)
     return opened
 
 
-def _with_parts(reader: FileReader, opened: Sequence[OpenVersion | None]) -> list[tuple[Head, Sequence[_Part]] | None]:
-    """Decrypt the manifests. Without parts, the content is in the head. Blocks."""
+def _open_manifests(
+    reader: FileReader, opened: Sequence[OpenVersion | None]
+) -> list[tuple[Head, Sequence[_Part]] | None]:
+    """Return the head and the chunks of each version, or None if its manifest is unavailable. Does blocking I/O.
+
+    An inline file has no chunks.
+    """
     paged = [one.version.version_id for one in opened if one is not None and one.version.page_count]
     pages = iter(reader.catalog.first_pages(paged) if paged else ())
     found: list[tuple[Head, Sequence[_Part]] | None] = []
     for one in opened:
         parts: Sequence[_Part] | None = ()
         if one is not None and one.version.page_count:
-            parts = _parts(reader, one, next(pages))
+            parts = _page_parts(reader, one, next(pages))
         found.append(None if one is None or parts is None else (one.head, parts))
     return found
 
 
-def _parts(reader: FileReader, one: OpenVersion, stored: ManifestPage | None) -> Sequence[_Part] | None:
+def _page_parts(reader: FileReader, one: OpenVersion, stored: ManifestPage | None) -> Sequence[_Part] | None:
     with contextlib.suppress(IntegrityError):
         if stored is not None:
             page = reader.open_page(one, stored)
@@ -107,20 +117,21 @@ def _parts(reader: FileReader, one: OpenVersion, stored: ManifestPage | None) ->
     return None
 
 
-async def _contents(reader: FileReader, parts: Sequence[_Part]) -> dict[ChunkRef, Content]:
-    """The decrypted chunks, without those that cannot be had now.
+async def _read_chunks(reader: FileReader, parts: Sequence[_Part]) -> dict[ChunkRef, Content]:
+    """Fetch and decrypt the chunks of `parts`, omitting those that are currently unavailable.
 
-    Not by address: files that differ only in zeros at their ends have the same chunk with different lengths.
+    The result is keyed by `ChunkRef` instead of by address, because files that differ only in trailing zeros share a
+    chunk but have different lengths.
     """
     sizes = {Address(part.ref.address): padded_size(part.ref.length) + SEAL_OVERHEAD_BYTES for part in parts}
     sealed = await reader.fetch_many(sizes) if reader.fetch_many is not None else {}
     contents = await asyncio.to_thread(_decrypt, reader, parts, sealed) if sealed else {}
 
-    async def alone(part: _Part) -> None:
+    async def read_singly(part: _Part) -> None:
         with contextlib.suppress(DfsError):
             contents[part.ref] = await reader.read_chunk(part.ref, part.epoch)
 
-    await asyncio.gather(*(alone(part) for part in parts if part.ref not in contents))
+    await asyncio.gather(*(read_singly(part) for part in parts if part.ref not in contents))
     return contents
 
 
@@ -129,12 +140,13 @@ def _decrypt(reader: FileReader, parts: Sequence[_Part], sealed: Mapping[Address
     for part in parts:
         data = sealed.get(Address(part.ref.address))
         if data is not None:
-            with contextlib.suppress(SealBroken):  # damaged: reading it alone replaces it
+            # A damaged copy: `read_chunk` will fetch another and trigger a repair.
+            with contextlib.suppress(SealBroken):
                 contents[part.ref] = reader.decrypt(part.ref, part.epoch, data)
     return contents
 
 
-def _whole(head: Head, parts: Sequence[_Part], contents: Mapping[ChunkRef, Content]) -> Whole | None:
+def _assemble(head: Head, parts: Sequence[_Part], contents: Mapping[ChunkRef, Content]) -> Whole | None:
     if not parts:
         return Whole(head, [head.inline or b""])
     found = [contents[part.ref] for part in parts if part.ref in contents]

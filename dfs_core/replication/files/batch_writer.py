@@ -1,9 +1,11 @@
-"""Storing many files together: their chunks are encrypted in one call and sent with one message to each holder, and
-their versions are committed in one log entry.
+"""Upload many small files as one batch.
 
-For each file, the same holds as after `FileWriter.store`: its chunks are durable on enough holders before its version
-is proposed, and it is listed completely or not at all. Groups come from clients that store many files (`StoreFiles`),
-and from `UploadBatcher`, which forms them of single stores.
+The chunks of all files are encrypted in one call and sent in one message per holder, and the versions are committed in
+one log entry.
+
+Each file has the same guarantees as with `FileWriter.store`: its chunks reach their write quorum before its version is
+proposed, and the version becomes visible completely or not at all. Batches come from clients that upload many files
+(`StoreFiles`), and from `UploadBatcher`, which coalesces concurrent single uploads.
 """
 
 from __future__ import annotations
@@ -31,15 +33,18 @@ from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, Sent, s
 from dfs_core.replication.files.writer import ByteSource, FileWriter, StoreRequest, check_size, refusal
 from dfs_core.store.blocking_io import finish_in_thread
 
-SEALED_AT_ONCE = 16  # manifests; for so few, a thread takes longer
+SEALED_AT_ONCE = 16  # up to this many manifests are encrypted in the event loop, because a thread would take longer
 
 
 class NewFile(NamedTuple):
-    """A file to store.
+    """One file of a batch upload, with its content in memory.
 
-    `memory` begins with its complete content, of `request.size` bytes and at most PAGE_CHUNKS_MAX chunks. What follows
-    there may be overwritten by padding, once the files behind this one are encrypted. Files with the same `progress`
-    are reported together, so it may be called with a node for each of several chunks.
+    `memory` starts with the complete content, which has `request.size` bytes and at most PAGE_CHUNKS_MAX chunks.
+    Padding may overwrite the bytes after the content. They may belong to later files of the batch, which are encrypted
+    first.
+
+    Files that share a `progress` callback are reported in one call, which may list a node once for each of several
+    chunks.
     """
 
     request: StoreRequest
@@ -47,8 +52,8 @@ class NewFile(NamedTuple):
     progress: Progress
 
 
-class _Sealed(NamedTuple):
-    """An encrypted file. Without `refs`, its content is in the head."""
+class _SealedFile(NamedTuple):
+    """A file whose chunks have been encrypted. If `refs` is empty, its content is inline in `head`."""
 
     request: StoreRequest
     head: Head
@@ -56,26 +61,26 @@ class _Sealed(NamedTuple):
 
     @property
     def addresses(self) -> dict[Address, None]:
-        """Of its different chunks."""
+        """The distinct addresses of the file's chunks, as an ordered set."""
         return dict.fromkeys(Address(ref.address) for ref in self.refs)
 
 
 async def store_together(writer: FileWriter, files: Sequence[NewFile]) -> list[FileStored | DfsError]:
-    """Store files, each as a version of its own, with as many copies as the folder wants that wants most.
+    """Store each of `files` as its own version, and return the result or the error for each.
 
-    All have the same `min_copies`. Returns the result or the error of each.
+    All files must have the same `min_copies`. All chunks get the highest target number of copies among the files'
+    folders. Repeating the call with the same version ids stores nothing twice.
 
-    Repeating the call with the same ids stores nothing twice. Errors that concern all files are raised:
-    NotEnoughCopies, NoMajority, OutcomeUnknown.
+    Errors that affect the whole batch are raised instead of returned: NotEnoughCopies, NoMajority and OutcomeUnknown.
     """
-    group = _Group(writer, files)
+    file_batch = _FileBatch(writer, files)
     size = sum(file.request.size for file in files)
     copies = await writer.chunks.wanted.for_keys([file.request.key for file in files])
     needed = writer.needed(files[0].request, copies)
     await writer.window.take(size)
-    batch = ChunkBatch(writer, group.room, needed, partial(writer.window.give_back, size), copies=copies)
+    batch = ChunkBatch(writer, file_batch.room, needed, partial(writer.window.give_back, size), copies=copies)
     try:
-        results = await group.store(batch)
+        results = await file_batch.store(batch)
         if errors := [result for result in results if isinstance(result, DfsError)]:
             writer.discard(files[0].request, batch.sizes(), errors[0])
         return results
@@ -87,33 +92,42 @@ async def store_together(writer: FileWriter, files: Sequence[NewFile]) -> list[F
         batch.release()
 
 
-class _Group:
-    """One call of `store_together`. The batch has the chunks of all files, so that condemned ones can be sent again."""
+class _FileBatch:
+    """The state of one `write_batch` call.
+
+    Its `ChunkBatch` keeps the chunks of all files in memory until the end, so that they can be sent again if garbage
+    collection condemns them before the commit.
+    """
 
     _batch: ChunkBatch
 
     def __init__(self, writer: FileWriter, files: Sequence[NewFile]) -> None:
-        """NotEnoughCopies: there are too few nodes for an empty file."""
+        """Compute the chunk sizes of all files.
+
+        Raises NotEnoughCopies if a file is empty and fewer nodes than its `min_copies` are reachable.
+        """
         self._writer, self._epoch, self._files = writer, writer.epoch, files
         self._chunk_bytes = [writer.cut(file.request.size) for file in files]
-        self._lengths = [self._cut(file.request, size) for file, size in zip(files, self._chunk_bytes, strict=True)]
-        self.room = sum(map(sealed_size, chain.from_iterable(self._lengths)))  # for the encrypted chunks
+        self._lengths = [
+            self._chunk_lengths(file.request, size) for file, size in zip(files, self._chunk_bytes, strict=True)
+        ]
+        self.room = sum(map(sealed_size, chain.from_iterable(self._lengths)))  # of all encrypted chunks
 
-    def _cut(self, request: StoreRequest, chunk_bytes: int) -> list[int]:
-        """The lengths of a file's chunks; empty if its content is in the head."""
+    def _chunk_lengths(self, request: StoreRequest, chunk_bytes: int) -> list[int]:
+        """Return the lengths of a file's chunks, or an empty list if the file is stored inline."""
         if request.size <= INLINE_BYTES_MAX and self._writer.may_inline(request, request.size):
             return []
         count = chunk_count(request.size, chunk_bytes)
         return [chunk_length(number, request.size, chunk_bytes) for number in range(count)]
 
     async def store(self, batch: ChunkBatch) -> list[FileStored | DfsError]:
-        """As `store_together`. `batch` is empty."""
+        """Encrypt, send and commit all files using the empty `batch`, and return the result or the error for each."""
         self._batch = batch
         count = sum(map(len, self._lengths))
         self._writer.chunks.prepare(count)
         if not count and len(self._files) <= SEALED_AT_ONCE:
             sealed = self._seal_all()
-        else:  # also when cancelled, the memory is only released after this
+        else:  # even if cancelled, this waits for the thread, so the buffer is not freed while in use
             sealed = await finish_in_thread(self._seal_all)
         self._batch.send()
         failed, made = await asyncio.gather(self._batch.settled(), self._make_commits(sealed))
@@ -131,10 +145,12 @@ class _Group:
             if not one.refs:
                 file.progress(one.head.size, (), one.head.size)
         decided = iter(zip(commits, outcomes, strict=True))
-        return [error or await self._decided(one, *next(decided)) for one, error in zip(sealed, errors, strict=True)]
+        return [error or await self._result_of(one, *next(decided)) for one, error in zip(sealed, errors, strict=True)]
 
-    def _seal_all(self) -> Sequence[_Sealed]:
-        """Encrypt the chunks of all files. The last file first, see `NewFile`."""
+    def _seal_all(self) -> Sequence[_SealedFile]:
+        """Encrypt the chunks of all files, last to first, because padding a chunk overwrites the bytes that follow
+        it.
+        """
         sealed = []
         cut = zip(self._files, self._chunk_bytes, self._lengths, strict=True)
         for (request, memory, progress), chunk_bytes, lengths in reversed([*cut]):
@@ -145,62 +161,69 @@ class _Group:
                 for number, length in reversed([*enumerate(lengths)])
             ]
             head = Head(chunk_bytes, request.size, content_hash, inline, request.attributes())
-            sealed.append(_Sealed(request, head, refs[::-1]))
+            sealed.append(_SealedFile(request, head, refs[::-1]))
         return sealed[::-1]
 
-    async def _make_commits(self, sealed: Sequence[_Sealed]) -> Sequence[Commit]:
-        """The commits of all files, without `as_of`."""
+    async def _make_commits(self, sealed: Sequence[_SealedFile]) -> Sequence[Commit]:
+        """Build the commit command of each file, leaving `as_of` for the caller to fill in."""
         if len(sealed) <= SEALED_AT_ONCE:
-            return [*map(self._commit_of, sealed)]
-        return await asyncio.to_thread(lambda: [*map(self._commit_of, sealed)])
+            return [*map(self._make_commit, sealed)]
+        return await asyncio.to_thread(lambda: [*map(self._make_commit, sealed)])
 
-    def _commit_of(self, one: _Sealed) -> Commit:
-        pages = [self._writer.seal_page(one.refs, 1, one.request, self._epoch)] if one.refs else []
-        return self._writer.commit_of(one.request, self._epoch, one.head, pages, len(pages), as_of=0)
+    def _make_commit(self, sealed_file: _SealedFile) -> Commit:
+        pages = (
+            [self._writer.seal_page(sealed_file.refs, 1, sealed_file.request, self._epoch)] if sealed_file.refs else []
+        )
+        return self._writer.commit_of(sealed_file.request, self._epoch, sealed_file.head, pages, len(pages), as_of=0)
 
-    async def _decided(self, one: _Sealed, commit: Commit, outcome: Outcome) -> FileStored | DfsError:
-        """The result. If chunks were condemned meanwhile, they are sent again, and the file is committed alone."""
+    async def _result_of(self, sealed_file: _SealedFile, commit: Commit, outcome: Outcome) -> FileStored | DfsError:
+        """Return the result or the error for one file, given the outcome of its commit.
+
+        If garbage collection condemned some of its chunks before the commit, they are sent again and the file is
+        committed on its own.
+        """
         try:
             if outcome.reason in CONDEMNED_REASONS:
-                outcome = await self._writer.claim(commit, partial(self._batch.again, one.addresses))
+                outcome = await self._writer.claim(commit, partial(self._batch.again, sealed_file.addresses))
         except DfsError as error:
             return error
         if outcome.reason:
             return refusal(outcome)
-        sent = Sent()
-        sent.add(len(one.refs), self._batch.placed(one.addresses))
-        return self._writer.stored(one.request, one.head, outcome, sent)
+        stats = Sent()
+        stats.add(len(sealed_file.refs), self._batch.placed(sealed_file.addresses))
+        return self._writer.stored(sealed_file.request, sealed_file.head, outcome, stats)
 
 
-COLLECTED_BYTES_MAX = MIB  # larger files gain nothing
-GROUPS_AT_ONCE = 2  # one is sent while another one is committed
+COLLECTED_BYTES_MAX = MIB  # larger files gain nothing from batching
+GROUPS_AT_ONCE = 2  # one batch is sent while the other is committed
 
 
-class _Waiting(NamedTuple):
+class _QueuedUpload(NamedTuple):
     file: NewFile
-    copies: int  # that its folder wants
+    copies: int  # the target number of copies of the file's folder
     done: asyncio.Future[FileStored]
 
 
 class UploadBatcher:
-    """Stores that wait at the same time and want equally many copies, such as those of an object storage, form groups.
+    """Coalesces concurrent uploads of small files, such as those from the S3 gateway, into batches.
 
-    Without others, a store begins at once.
+    Only uploads with the same write quorum and target number of copies share a batch. An upload starts immediately
+    unless `CONCURRENT_BATCHES` batches are already running.
     """
 
     def __init__(self, writer: FileWriter) -> None:
         self._writer = writer
-        self._waiting: list[_Waiting] = []
-        self._groups = 0
+        self._waiting: list[_QueuedUpload] = []
+        self._running_batches = 0
 
     async def store(self, request: StoreRequest, source: ByteSource, progress: Progress) -> FileStored:
-        """As `FileWriter.store`."""
+        """Store a file like `FileWriter.store`, batching it with concurrent uploads if it is small but not inline."""
         has_chunks = request.size > INLINE_BYTES_MAX or request.min_copies > self._writer.log_copies
         if not 0 < request.size <= COLLECTED_BYTES_MAX or not has_chunks or request.confirm is not None:
             return await self._writer.store(request, source, progress)
         data = untouched(request.size + 1)
         check_size(request, await source.read_into(data))
-        attributes = request.attributes()  # now: a later error would fail the whole group
+        attributes = request.attributes()  # called now, because an error later would fail the whole batch
         try:
             return await self.store_whole(NewFile(replace(request, attributes=lambda: attributes), data, progress))
         except asyncio.CancelledError:
@@ -208,58 +231,59 @@ class UploadBatcher:
             raise
 
     async def store_whole(self, file: NewFile) -> FileStored:
-        """As `FileWriter.store`, for a small file in memory that nobody changes any more.
+        """Queue a small file that is already in memory for the next batch, and return its result.
 
-        After a cancellation it may still be stored, and the call can be repeated with the same id.
+        The file's memory must not change afterwards. If this call is cancelled, the file may still be stored, and the
+        call can be repeated with the same version id. Raises the same errors as `FileWriter.store`.
         """
         copies = await self._writer.chunks.wanted.for_keys([file.request.key])
-        one = _Waiting(file, copies, asyncio.get_running_loop().create_future())
-        self._waiting.append(one)
-        self._begin()
-        return await one.done
+        upload = _QueuedUpload(file, copies, asyncio.get_running_loop().create_future())
+        self._waiting.append(upload)
+        self._start_batch()
+        return await upload.done
 
-    def _begin(self) -> None:
-        if self._groups == GROUPS_AT_ONCE:
+    def _start_batch(self) -> None:
+        if self._running_batches == GROUPS_AT_ONCE:
             return
-        waiting = [one for one in self._waiting if not one.done.cancelled()]
+        waiting = [upload for upload in self._waiting if not upload.done.cancelled()]
         self._waiting.clear()
-        group: list[_Waiting] = []
-        room = GROUP_BYTES_MAX
-        for one in waiting:
-            request = one.file.request
-            if not group or (
-                (request.min_copies, one.copies) == (group[0].file.request.min_copies, group[0].copies)
-                and request.size <= room
-                and len(group) < SMALL_FILES_MAX
+        batch: list[_QueuedUpload] = []
+        bytes_left = GROUP_BYTES_MAX
+        for upload in waiting:
+            request = upload.file.request
+            if not batch or (
+                (request.min_copies, upload.copies) == (batch[0].file.request.min_copies, batch[0].copies)
+                and request.size <= bytes_left
+                and len(batch) < SMALL_FILES_MAX
             ):
-                group.append(one)
-                room -= request.size
+                batch.append(upload)
+                bytes_left -= request.size
             else:
-                self._waiting.append(one)
-        if not group:
+                self._waiting.append(upload)
+        if not batch:
             return
-        self._groups += 1
-        self._writer.finish_in_background(asyncio.create_task(self._store(group), name="store-collected"))
+        self._running_batches += 1
+        self._writer.finish_in_background(asyncio.create_task(self._store(batch), name="store-collected"))
 
-    async def _store(self, group: Sequence[_Waiting]) -> None:
+    async def _store(self, batch: Sequence[_QueuedUpload]) -> None:
         results: Sequence[FileStored | DfsError]
         try:
-            results = await store_together(self._writer, [one.file for one in group])
-        except OutcomeUnknown:  # it names one of them
-            results = [OutcomeUnknown(one.file.request.version_id.digest.hex()) for one in group]
+            results = await store_together(self._writer, [upload.file for upload in batch])
+        except OutcomeUnknown:  # the error names only one version id, so each upload gets its own
+            results = [OutcomeUnknown(upload.file.request.version_id.digest.hex()) for upload in batch]
         except DfsError as error:
-            results = [error] * len(group)
+            results = [error] * len(batch)
         except BaseException:
-            for one in group:
-                one.done.cancel()
+            for upload in batch:
+                upload.done.cancel()
             raise
         finally:
-            self._groups -= 1
-            self._begin()
-        for one, result in zip(group, results, strict=True):
-            if one.done.cancelled():
+            self._running_batches -= 1
+            self._start_batch()
+        for upload, result in zip(batch, results, strict=True):
+            if upload.done.cancelled():
                 continue
             if isinstance(result, DfsError):
-                one.done.set_exception(result)
+                upload.done.set_exception(result)
             else:
-                one.done.set_result(result)
+                upload.done.set_result(result)

@@ -1,7 +1,7 @@
-"""The way of chunks from a file's content to their holders, whatever the size of the file.
+"""Encrypt a batch of chunks, send it to the holders, and track each chunk's write quorum.
 
-A `ChunkBatch` encrypts chunks into memory, sends them together, and counts their copies. All chunks of a group of small
-files are one batch; a large file is a row of them.
+The chunks of every upload take this path, whatever the size of the file. A large file is a sequence of batches
+(`writer.py`), while many small files share one batch (`batch_writer.py`).
 """
 
 from __future__ import annotations
@@ -21,17 +21,18 @@ from dfs_core.model.manifest import ChunkRef
 from dfs_core.replication.chunks.budget import Buffers
 from dfs_core.replication.chunks.manager import ChunkManager, OutgoingChunk, Placed
 
-# Called with: bytes that are safe now, nodes that stored one more chunk, bytes that now have all copies.
+# A progress callback. Each call reports what is new since the last one: the bytes that reached their write quorum, the
+# nodes that stored a chunk (once per chunk), and the bytes that reached their target number of copies.
 Progress = Callable[[int, Collection[NodeId], int], None]
 
 
 def sealed_size(length: int) -> int:
-    """The encrypted size of a chunk with `length` bytes."""
+    """Return the size of a chunk of `length` bytes after padding and encryption."""
     return padded_size(length) + SEAL_OVERHEAD_BYTES
 
 
 class ChunkWriter(Protocol):
-    """What a batch needs of `FileWriter`."""
+    """The subset of `FileWriter` that a `ChunkBatch` uses."""
 
     chunks: ChunkManager
     buffers: Buffers
@@ -41,8 +42,8 @@ class ChunkWriter(Protocol):
 
 
 @dataclass(slots=True)
-class _Told:
-    """A chunk, and what its progress was told of it."""
+class _ChunkProgress:
+    """The progress that has been reported for one chunk so far, so that nothing is reported twice."""
 
     address: Address
     length: int  # without padding
@@ -53,7 +54,7 @@ class _Told:
 
 @dataclass(slots=True)
 class Sent:
-    """What it took to store some chunks. `copies`: of the one that had the fewest."""
+    """Statistics of an upload. `copies` is the lowest number of durable copies among its chunks."""
 
     chunks: int = 0
     new_chunks: int = 0
@@ -61,7 +62,10 @@ class Sent:
     copies: int = 10**6
 
     def add(self, chunks: int, placed: Iterable[Placed]) -> None:
-        """Count `chunks` more, of which `placed` are the different ones that nobody has counted."""
+        """Add `chunks` to the chunk count, and add the statistics from `placed`.
+
+        `placed` must leave out duplicate chunks, so that their bytes are counted only once.
+        """
         self.chunks += chunks
         for each in placed:
             self.new_chunks += each.sent > 0
@@ -70,9 +74,11 @@ class Sent:
 
 
 class ChunkBatch:
-    """Chunks that are sent together. Call `seal` for each, `send`, wait with `settled` or `safe`, and then `release`.
+    """A group of chunks that are encrypted into one buffer and sent to their holders together.
 
-    Copies that nobody waits for are made in the background, also after `release`.
+    Call `seal` for each chunk, then `send`, and wait with `wait_settled` or `wait_durable`. Call `release` to let the
+    buffer be freed, and `unpin` once the log references the chunks or the upload has failed. Copies beyond the write
+    quorum are completed in the background, even after `release`.
     """
 
     def __init__(
@@ -85,185 +91,199 @@ class ChunkBatch:
         *,
         copies: int = 0,
     ) -> None:
-        """`room`: the sum of `sealed_size` of the chunks. `needed`: the durable copies that make one safe. `copies`:
-        how many are to be made; 0: the setting.
+        """Create an empty batch and borrow its buffer.
 
-        `freed()` is called when the memory is free again. `under_way` is shared by all batches of a file, so that none
-        sends a chunk that another one is sending.
+        - `size_bytes` is the size of the buffer: the sum of `sealed_size` over all chunks.
+        - `needed` is the write quorum.
+        - `on_freed()` is called when the buffer has been freed.
+        - `in_flight` maps each chunk that is being sent to its batch. All batches of a file share it, so that a chunk
+          that occurs twice is not sent twice concurrently.
+        - `copies` is the target number of copies, or 0 for the cluster's setting.
         """
         self._writer, self._needed, self._copies = writer, needed, copies
-        self._under_way = {} if under_way is None else under_way
+        self._in_flight = {} if under_way is None else under_way
         self._memory = ExitStack()
         self._memory.callback(freed)
-        self._room = self._memory.enter_context(writer.buffers.lent(room))
+        self._buffer = self._memory.enter_context(writer.buffers.lent(room))
         self._used = 0
-        self._data: dict[Address, memoryview] = {}  # the different chunks, in the order of their places in memory
-        self._told: list[_Told] = []
-        self._placed: dict[Address, asyncio.Future[Placed]] = {}
-        self._followers: list[ChunkBatch] = []  # those with a chunk that this one sends
+        self._data: dict[Address, memoryview] = {}  # the distinct chunks, in their order in the buffer
+        self._reported: list[_ChunkProgress] = []
+        self._placements: dict[Address, asyncio.Future[Placed]] = {}
+        self._followers: list[ChunkBatch] = []  # other batches that wait for a chunk that this batch sends
         self._sending: set[asyncio.Task[None]] = set()
         self._is_released = False
-        self.refs: list[ChunkRef] = []  # in the order of `seal`
-        self.own: list[Address] = []  # the chunks that this batch sends, after `send`
+        self.refs: list[ChunkRef] = []  # one for each call of `seal`, in order
+        self.own: list[Address] = []  # the chunks that this batch sends itself; set by `send`
 
     def has_room(self, length: int) -> bool:
-        """Whether another chunk with so many bytes fits."""
-        return self._used + sealed_size(length) <= len(self._room)
+        """Return whether the buffer has space for another chunk of `length` plaintext bytes."""
+        return self._used + sealed_size(length) <= len(self._buffer)
 
     def seal(self, buffer: bytearray | memoryview, length: int, epoch: int, progress: Progress) -> ChunkRef:
-        """Encrypt the first `length` bytes of `buffer`, as `FileWriter.seal_chunk`. Pure work for a thread."""
-        into = self._room[self._used : self._used + sealed_size(length)]
+        """Encrypt the first `length` bytes of `buffer`, add them to the batch as a chunk, and return its reference.
+
+        Padding may overwrite the bytes of `buffer` after `length`. This is CPU-bound, so call it in a thread.
+        """
+        into = self._buffer[self._used : self._used + sealed_size(length)]
         sealed = self._writer.seal_chunk(buffer, length, epoch, into)
         self._used += len(into)
         self._data.setdefault(sealed.address, into)
-        self._told.append(_Told(sealed.address, length, progress))
+        self._reported.append(_ChunkProgress(sealed.address, length, progress))
         ref = ChunkRef(sealed.address.digest, sealed.secret, length)
         self.refs.append(ref)
         return ref
 
     def send(self, *, hurry: bool = True) -> asyncio.Task[None]:
-        """Send all chunks to their holders. `hurry`: see `ChunkManager.spread`. Cancel the task to stop."""
+        """Start sending all chunks to their holders, and return the task that does so. Cancel it to stop.
+
+        If `fsync_all` is false, holders may defer the fsync of copies beyond the write quorum.
+        """
         for address in self._data:
-            sender = self._under_way.setdefault(address, self)
+            sender = self._in_flight.setdefault(address, self)
             if sender is self:
                 self.own.append(address)
-                self._placed[address] = asyncio.get_running_loop().create_future()
+                self._placements[address] = asyncio.get_running_loop().create_future()
             else:
-                self._placed[address] = sender._placed[address]
+                self._placements[address] = sender._placements[address]
                 sender._followers.append(self)
-        enough = asyncio.gather(*self._placed.values(), return_exceptions=True)
-        enough.add_done_callback(lambda _: self._tell())
-        return self._begin(self.own, hurry=hurry)
+        all_settled = asyncio.gather(*self._placements.values(), return_exceptions=True)
+        all_settled.add_done_callback(lambda _: self._report_progress())
+        return self._start_sending(self.own, hurry=hurry)
 
     async def settled(self) -> dict[Address, DfsError]:
-        """Wait until no chunk can become safe any more that is not. Returns why some have too few copies."""
-        if self._placed:
-            await asyncio.wait(self._placed.values())
-        if any(enough.cancelled() for enough in self._placed.values()):
+        """Wait until every chunk has reached its write quorum or failed, and return the errors by address."""
+        if self._placements:
+            await asyncio.wait(self._placements.values())
+        if any(future.cancelled() for future in self._placements.values()):
             raise asyncio.CancelledError
         return self.errors()
 
     def errors(self) -> dict[Address, DfsError]:
-        """Why some chunks have too few copies, as far as it is known."""
-        done = {address: enough for address, enough in self._placed.items() if enough.done() and not enough.cancelled()}
-        errors = {address: enough.exception() for address, enough in done.items()}
+        """Return, by address, the errors of the chunks that have failed to reach their write quorum so far."""
+        done = {
+            address: future for address, future in self._placements.items() if future.done() and not future.cancelled()
+        }
+        errors = {address: future.exception() for address, future in done.items()}
         return {address: error for address, error in errors.items() if isinstance(error, DfsError)}
 
     async def safe(self) -> None:
-        """Wait until all chunks are safe. NotEnoughCopies."""
+        """Wait until every chunk has reached its write quorum. Raises NotEnoughCopies if one cannot."""
         for error in (await self.settled()).values():
             raise error
 
     async def again(self, addresses: Collection[Address]) -> int:
-        """Make these chunks safe again from memory, after the log refused them: some were condemned meanwhile.
+        """Send these chunks again from the buffer, because garbage collection condemned some before the commit.
 
-        Returns the new `as_of`. NotEnoughCopies.
+        Returns the new `as_of` log index once they have reached their write quorum again. Raises NotEnoughCopies if one
+        cannot.
         """
         for address in addresses:
-            self._placed[address] = asyncio.get_running_loop().create_future()
-        self._begin(addresses, newest=True)
-        return min([(await self._placed[address]).as_of for address in addresses])
+            self._placements[address] = asyncio.get_running_loop().create_future()
+        self._start_sending(addresses, newest=True)
+        return min([(await self._placements[address]).as_of for address in addresses])
 
     def release(self) -> None:
-        """Nobody calls `again`: the memory is free once all sends have ended."""
+        """Free the buffer as soon as all sends have ended. `resend` must not be called afterwards."""
         self._is_released = True
-        self._free()
+        self._free_if_done()
 
     def sizes(self) -> dict[bytes, int]:
-        """The different chunks with their encrypted sizes."""
+        """Return the encrypted size of each distinct chunk, by address."""
         return {ref.address: sealed_size(ref.length) for ref in self.refs}
 
     def decide(self) -> None:
-        """The log refers to the chunks, or nobody wants them any more: others may delete them."""
+        """Unpin the batch's chunks. Call this once the log references them or the upload has failed."""
         self._writer.chunks.relied.end(self)
 
     @property
     def as_of(self) -> int:
-        """The log index with which the holders of the safe chunks were asked."""
-        return min((placed.as_of for placed in self.placed(self._placed)), default=self._writer.chunks.fence.newest)
+        """The oldest log index as of which holders confirmed a durable chunk of this batch (see `gc_fence.py`)."""
+        return min((placed.as_of for placed in self.placed(self._placements)), default=self._writer.chunks.fence.newest)
 
     def placed(self, addresses: Iterable[Address]) -> list[Placed]:
-        """The copies of those of these chunks that are safe."""
-        found = (_result(self._placed[address]) for address in addresses)
+        """Return the placement of each chunk in `addresses` that has reached its write quorum."""
+        found = (_placement_if_durable(self._placements[address]) for address in addresses)
         return [placed for placed in found if placed is not None]
 
-    def _begin(self, addresses: Iterable[Address], *, hurry: bool = True, newest: bool = False) -> asyncio.Task[None]:
-        parcels = [OutgoingChunk(address, self._data[address], self._placed[address]) for address in addresses]
+    def _start_sending(
+        self, addresses: Iterable[Address], *, hurry: bool = True, newest: bool = False
+    ) -> asyncio.Task[None]:
+        outgoing = [OutgoingChunk(address, self._data[address], self._placements[address]) for address in addresses]
         self._writer.chunks.relied.add(self, addresses)
-        sending = asyncio.create_task(self._spread(parcels, hurry=hurry, newest=newest), name="spread")
+        sending = asyncio.create_task(self._replicate(outgoing, hurry=hurry, newest=newest), name="spread")
         self._sending.add(sending)
-        sending.add_done_callback(lambda _: self._ended(sending, parcels))
+        sending.add_done_callback(lambda _: self._on_sent(sending, outgoing))
         self._writer.finish_in_background(sending)
         return sending
 
-    async def _spread(self, parcels: Sequence[OutgoingChunk], *, hurry: bool, newest: bool) -> None:
-        if not parcels:
+    async def _replicate(self, outgoing: Sequence[OutgoingChunk], *, hurry: bool, newest: bool) -> None:
+        if not outgoing:
             return
         chunks, needed = self._writer.chunks, self._needed
-        addresses, size = [parcel.address for parcel in parcels], sum(len(parcel.data) for parcel in parcels)
+        addresses, size = [chunk.address for chunk in outgoing], sum(len(chunk.data) for chunk in outgoing)
         try:
             await chunks.relied.settled(addresses)
             as_of = chunks.fence.newest if newest else await chunks.fence.as_of(addresses)
             known = await chunks.held_by_next(addresses, needed, as_of, size, copies=self._copies)
-            whole = self._room[:size] if size == self._used else None
-            await chunks.spread(parcels, known, needed, as_of, copies=self._copies, whole=whole, hurry=hurry)
+            whole = self._buffer[:size] if size == self._used else None
+            await chunks.spread(outgoing, known, needed, as_of, copies=self._copies, whole=whole, hurry=hurry)
         except DfsError as error:
-            for parcel in parcels:
-                if not parcel.enough.done():
-                    parcel.enough.set_exception(error)
-        for parcel in parcels:
-            if (placed := _result(parcel.enough)) is not None:
-                self._expect_late(placed)
+            for chunk in outgoing:
+                if not chunk.enough.done():
+                    chunk.enough.set_exception(error)
+        for chunk in outgoing:
+            if (placed := _placement_if_durable(chunk.enough)) is not None:
+                self._track_deferred(placed)
 
-    def _expect_late(self, placed: Placed) -> None:
-        """Count the copies that are synced later, once they are."""
+    def _track_deferred(self, placed: Placed) -> None:
+        """Track the copies in `placed` whose fsync was deferred, and report progress when each becomes durable."""
         chunks = self._writer.chunks
 
-        def came(node: NodeId) -> None:
+        def on_durable(node: NodeId) -> None:
             placed.holders.add(node)
             placed.everywhere = len(placed.holders) >= chunks.layout().wanted_copies(self._copies)
-            self._tell_all()
+            self._report_with_followers()
 
         for node in placed.late:
-            chunks.late.expect(node, placed.address, placed.as_of, came)
+            chunks.late.expect(node, placed.address, placed.as_of, on_durable)
 
-    def _ended(self, sending: asyncio.Task[None], parcels: Iterable[OutgoingChunk]) -> None:
+    def _on_sent(self, sending: asyncio.Task[None], outgoing: Iterable[OutgoingChunk]) -> None:
         self._sending.discard(sending)
-        for address, _, enough in parcels:
-            enough.cancel()  # if the task was cancelled
-            if self._under_way.get(address) is self:
-                del self._under_way[address]
-        self._tell_all()
-        self._free()
+        for address, _, future in outgoing:
+            future.cancel()  # has an effect only if the task ended before the chunk had a result
+            if self._in_flight.get(address) is self:
+                del self._in_flight[address]
+        self._report_with_followers()
+        self._free_if_done()
 
-    def _free(self) -> None:
+    def _free_if_done(self) -> None:
         if self._is_released and not self._sending:
-            self._room = memoryview(b"")
+            self._buffer = memoryview(b"")
             self._data.clear()
             self._memory.close()
 
-    def _tell_all(self) -> None:
+    def _report_with_followers(self) -> None:
         for batch in (self, *self._followers):
-            batch._tell()
+            batch._report_progress()
 
-    def _tell(self) -> None:
-        """Tell each progress what is new."""
+    def _report_progress(self) -> None:
+        """Call the progress callback of each file with what has changed since its last call."""
         totals: dict[Progress, tuple[int, list[NodeId], int]] = {}
-        for chunk in self._told:
-            placed = _result(self._placed[chunk.address])
+        for chunk in self._reported:
+            placed = _placement_if_durable(self._placements[chunk.address])
             if placed is None:
                 continue
-            safe, holders, copied = totals.get(chunk.progress, (0, [], 0))
-            safe += 0 if chunk.holders else chunk.length
+            durable, holders, copied = totals.get(chunk.progress, (0, [], 0))
+            durable += 0 if chunk.holders else chunk.length
             copied += chunk.length if placed.everywhere and not chunk.everywhere else 0
-            totals[chunk.progress] = safe, [*holders, *(placed.holders - chunk.holders)], copied
+            totals[chunk.progress] = durable, [*holders, *(placed.holders - chunk.holders)], copied
             chunk.holders |= placed.holders
             chunk.everywhere |= placed.everywhere
-        for progress, moved in totals.items():
-            if any(moved):
-                progress(*moved)
+        for progress, changes in totals.items():
+            if any(changes):
+                progress(*changes)
 
 
-def _result(enough: asyncio.Future[Placed]) -> Placed | None:
-    """The copies of a chunk, if it is safe."""
-    return enough.result() if enough.done() and not enough.cancelled() and enough.exception() is None else None
+def _placement_if_durable(future: asyncio.Future[Placed]) -> Placed | None:
+    """Return the chunk's placement if it has reached its write quorum, or None if it is pending or has failed."""
+    return future.result() if future.done() and not future.cancelled() and future.exception() is None else None

@@ -1,7 +1,7 @@
-"""Reading versions: the manifest, then chunks, fetched in parallel and returned in order.
+"""The read path: look up a version, decrypt its manifest, and stream its chunks.
 
-Chunks are authenticated when they are decrypted, so the result is what was stored, or an error. The client checks the
-hash of the complete file, which is in the head.
+Chunks are fetched in parallel and returned in order. Decryption authenticates each chunk, so a download returns exactly
+the stored data or fails. The client also verifies the whole file against the hash in the manifest's head.
 """
 
 from __future__ import annotations
@@ -34,29 +34,36 @@ from dfs_core.store.blocking_io import InlineRunner
 
 
 class ChunkSource(Protocol):
-    """Provides encrypted chunks."""
+    """A source of encrypted chunks for a `FileReader`, usually the node's `ChunkManager`."""
 
     async def fetch(self, address: Address, *, verify: bool = True) -> bytes | bytearray:
-        """`verify`: compare the chunk with its address. ChunkNotFound, ChunkCorrupt, PeerError."""
+        """Return the encrypted chunk, checked against its address if `verify` is set.
+
+        Raises ChunkNotFound if there is no copy, ChunkCorrupt if all copies are damaged, and PeerError if a node that
+        may have a copy is unreachable.
+        """
         ...
 
 
-HEADS_KEPT, _HEAD_KEPT_BYTES = 2048, 2048  # at most 4 MiB
+HEADS_KEPT, _CACHED_HEAD_BYTES_MAX = 2048, 2048  # the cache holds at most 4 MiB
 
 FetchMany = Callable[[Mapping[Address, int]], Awaitable[Mapping[Address, bytes | memoryview]]]
 
 
 @dataclass(frozen=True, slots=True)
 class OpenVersion:
-    """A version with its decrypted head. `stale`: no leader confirmed that the catalog is up to date."""
+    """A file version with its decrypted manifest head.
+
+    `stale` is true if no leader confirmed that this node's catalog was up to date when the version was looked up.
+    """
 
     version: Version
     head: Head
     stale: bool
 
 
-class _Part(NamedTuple):
-    """The bytes `start` to `end` of a chunk."""
+class _ChunkRange(NamedTuple):
+    """The byte range from `start` to `end` (exclusive) within one chunk."""
 
     ref: ChunkRef
     epoch: int
@@ -65,7 +72,7 @@ class _Part(NamedTuple):
 
 
 class FileReader:
-    """Reads files through one node. Supports concurrent retrieves."""
+    """Reads files from the cluster through this node. Many downloads can run concurrently."""
 
     def __init__(
         self,
@@ -77,34 +84,37 @@ class FileReader:
         windows: Windows | None = None,
         fetch_many: FetchMany | None = None,
     ) -> None:
-        """`fetch_many`: as `Chunks.fetch_many`, if the source has it."""
+        """Create a reader. `fetch_many` is `ChunkManager.fetch_many`, or None if `chunks` cannot fetch in batches."""
         self.catalog, self.fetch_many = catalog, fetch_many
         self._cluster, self._secrets, self._chunks = cluster, secrets, chunks
         self._windows = windows or Windows()
-        self.window = Budget(self._windows.retrieves)  # data read ahead by all retrieves
-        self._short = InlineRunner()
-        self._heads: dict[bytes, Head] = {}  # small ones that were opened lately, by version id: they never change
+        self.window = Budget(self._windows.retrieves)  # memory for the read-ahead of all downloads together
+        self._runner = InlineRunner()
+        self._heads: dict[bytes, Head] = {}  # a cache of small heads by version id; heads are immutable
 
     async def find(self, key: str, number: int, *, stale: bool) -> OpenVersion:
-        """The current version of `key`, or version `number` unless 0. KeyNotFound, VersionNotFound."""
+        """Look up version `number` of `key`, or the current version if `number` is 0, and decrypt its head.
+
+        Raises KeyNotFound or VersionNotFound if it does not exist, and NotFound if the version is a tombstone.
+        """
         if number:
-            version = await self._short.run(self.catalog.version, key, number)
+            version = await self._runner.run(self.catalog.version, key, number)
             if version is None:
                 raise VersionNotFound(key, number)
             if version.removed:
-                raise NotFound(f"version {number} of {key!r} is its removal; it has no content")
+                raise NotFound(f"version {number} of {key!r} records its removal and has no content")
         else:
-            version = await self._short.run(self.catalog.current, key)
+            version = await self._runner.run(self.catalog.current, key)
             if version is None:
                 raise KeyNotFound(key, MAYBE_STALE) if stale else KeyNotFound(key)
         return await self.open(version, stale=stale)
 
     async def currents(self, keys: Sequence[str]) -> Sequence[Version | None]:
-        """The current versions of several keys; None: there is none."""
-        return await self._short.run(self.catalog.currents, keys)
+        """Return the current version of each of `keys`, with None for a key that does not exist."""
+        return await self._runner.run(self.catalog.currents, keys)
 
     async def find_content(self, content_hash: bytes, *, stale: bool) -> OpenVersion:
-        """A version whose content has this BLAKE3 hash. NotFound."""
+        """Return a version whose content has this BLAKE3 hash. Raises NotFound if there is none."""
         for token in content_tokens(content_hash, self._secrets()):
             version = await asyncio.to_thread(self.catalog.by_content, token)
             if version is not None:
@@ -112,18 +122,23 @@ class FileReader:
         raise NotFound(f"no stored file has the hash b3:{content_hash.hex()}")
 
     async def open(self, version: Version, *, stale: bool = False) -> OpenVersion:
-        """Decrypt a version's head. SealBroken, IntegrityError: it is damaged."""
+        """Return `version` with its decrypted manifest head. Raises SealBroken or IntegrityError if the head is
+        damaged.
+        """
         head = self._heads.get(version.version_id)
         if head is None:
             head = self.head_of(version)
-            if len(version.head) <= _HEAD_KEPT_BYTES:
+            if len(version.head) <= _CACHED_HEAD_BYTES_MAX:
                 if len(self._heads) >= HEADS_KEPT:
                     self._heads.clear()
                 self._heads[version.version_id] = head
         return OpenVersion(version, head, stale)
 
     def head_of(self, version: Version) -> Head:
-        """As `open`. Needs processor time only: call it in a thread for many versions."""
+        """Decrypt and decode the manifest head of `version`, bypassing the cache.
+
+        This is CPU-bound, so call it in a thread for many versions. Raises IntegrityError if the head is damaged.
+        """
         plain = self.open_part(version, version.head, 0)
         try:
             return decode_head(plain)
@@ -131,7 +146,7 @@ class FileReader:
             raise IntegrityError(f"the manifest of {version.key!r} is damaged: {error}") from error
 
     def open_part(self, version: Version, sealed: bytes, part: int) -> bytes:
-        """Decrypt a part of a version's manifest."""
+        """Decrypt one part of a version's manifest. `part` is 0 for the head, and otherwise the page number."""
         return open_manifest_part(
             sealed,
             secrets=self._secrets(),
@@ -142,14 +157,19 @@ class FileReader:
         )
 
     async def page(self, opened: OpenVersion, number: int) -> tuple[Page, ManifestPage]:
-        """Manifest page `number` (from 1), decrypted and checked; and its form in the catalog."""
+        """Return manifest page `number` (counted from 1) in both forms: decrypted, and as the catalog stores it.
+
+        Raises IntegrityError if the page is missing or damaged.
+        """
         pages = await asyncio.to_thread(self.catalog.pages, opened.version.version_id, number, 1)
         if not pages or pages[0].number != number:
             raise IntegrityError(f"page {number} of {opened.version.key!r}'s manifest is missing from the catalog")
         return self.open_page(opened, pages[0]), pages[0]
 
     def open_page(self, opened: OpenVersion, found: ManifestPage) -> Page:
-        """Decrypt and check a manifest page from the catalog. IntegrityError."""
+        """Decrypt and validate a manifest page that was read from the catalog. Raises IntegrityError if it is
+        damaged.
+        """
         number = found.number
         try:
             page = decode_page(self.open_part(opened.version, found.sealed, number), split_addresses(found.addresses))
@@ -159,26 +179,30 @@ class FileReader:
         return page
 
     async def stream(self, opened: OpenVersion, start: int, end: int | None) -> AsyncGenerator[memoryview, None]:
-        """The bytes `start` to `end` (exclusive; None: the end), chunk by chunk, reading ahead.
+        """Yield the file's bytes from `start` to `end` (exclusive, or None for the end of the file), one chunk at a
+        time.
 
-        Each chunk occupies the window until the next one is requested. Use `contextlib.aclosing` to leave early.
-        InvalidInput: the range is outside the file. Errors of `Chunks.fetch` are raised in the place of the data.
+        Later chunks are read ahead. Each chunk counts against the memory window until the caller requests the next one,
+        so use `contextlib.aclosing` if you may stop early.
+
+        Raises InvalidInput if the range is outside the file. An error from `ChunkSource.fetch` is raised when the
+        stream reaches the affected chunk.
         """
         start, end = check_range(start, end, opened.head.size)
         if opened.head.inline is not None:
             if end > start:
                 yield memoryview(opened.head.inline)[start:end]
             return
-        parts = self._parts(opened, start, end)
-        following = await anext(parts, None)
+        parts = self._chunk_ranges(opened, start, end)
+        next_part = await anext(parts, None)
         ahead: deque[tuple[asyncio.Task[memoryview], int]] = deque()
-        held = 0  # used bytes of the window: those in `ahead`, and those that the caller has now
+        held = 0  # bytes acquired from the window: the chunks in `ahead`, and the one that the caller has now
         try:
-            while following is not None or ahead:
-                while following is not None and self._may_hold(following.ref.length, held):
-                    held += following.ref.length
-                    ahead.append((asyncio.create_task(self._read(following)), following.ref.length))
-                    following = await anext(parts, None)
+            while next_part is not None or ahead:
+                while next_part is not None and self._try_reserve(next_part.ref.length, held):
+                    held += next_part.ref.length
+                    ahead.append((asyncio.create_task(self._read(next_part)), next_part.ref.length))
+                    next_part = await anext(parts, None)
                 task, length = ahead.popleft()
                 yield await task
                 held -= length
@@ -189,37 +213,40 @@ class FileReader:
             self.window.give_back(held)
             await asyncio.gather(*(task for task, _ in ahead), return_exceptions=True)
 
-    def _may_hold(self, length: int, held: int) -> bool:
-        """Reserve space for another chunk. Each retrieve always gets space for one.
+    def _try_reserve(self, length: int, held: int) -> bool:
+        """Try to reserve window space for a chunk of `length` bytes, for a download that already holds `held` bytes.
 
-        A client that has stopped reading therefore keeps its data but does not block others.
+        Returns whether that succeeded. A download that holds nothing always gets space for one chunk, so clients that
+        have stopped reading cannot block other downloads.
         """
         if not held:
             self.window.overdraw(length)
             return True
         return held < self._windows.retrieve and self.window.try_take(length)
 
-    async def _parts(self, opened: OpenVersion, start: int, end: int) -> AsyncIterator[_Part]:
-        """The parts of chunks in the range, in order, reading one manifest page at a time."""
+    async def _chunk_ranges(self, opened: OpenVersion, start: int, end: int) -> AsyncIterator[_ChunkRange]:
+        """Yield in order the chunk ranges that cover the bytes `start` to `end`, loading one manifest page at a
+        time.
+        """
         page: Page | None = None
         page_number = 0
         for piece in opened.head.pieces(start, end):
             if page is None or piece.page + 1 != page_number:
                 page_number = piece.page + 1
                 page, _ = await self.page(opened, page_number)
-            yield _Part(page.refs[piece.place], page.epoch, piece.start, piece.end)
+            yield _ChunkRange(page.refs[piece.place], page.epoch, piece.start, piece.end)
 
-    async def _read(self, part: _Part) -> memoryview:
+    async def _read(self, part: _ChunkRange) -> memoryview:
         return (await self.read_chunk(part.ref, part.epoch))[part.start : part.end]
 
     async def read_chunk(self, ref: ChunkRef, epoch: int) -> memoryview:
-        """The content of a chunk. Errors as for `ChunkSource.fetch`."""
+        """Fetch and decrypt one chunk. Raises the errors of `ChunkSource.fetch` if no good copy is available."""
         address = Address(ref.address)
         try:
             return await asyncio.to_thread(self.decrypt, ref, epoch, await self._chunks.fetch(address, verify=False))
-        except SealBroken:  # damaged: get another copy, and let this one be replaced
+        except SealBroken:  # a damaged copy: a verifying fetch finds a good one and triggers a repair
             return await asyncio.to_thread(self.decrypt, ref, epoch, await self._chunks.fetch(address))
 
     def decrypt(self, ref: ChunkRef, epoch: int, sealed: bytes | bytearray | memoryview) -> memoryview:
-        """The content of an encrypted chunk. SealBroken: it is damaged."""
+        """Decrypt a chunk and return its content without padding. Raises SealBroken if the chunk is damaged."""
         return open_chunk(sealed, secret=ref.secret, epoch=epoch, cluster_id=self._cluster, length=ref.length)

@@ -1,4 +1,4 @@
-"""Which versions have chunks with too few copies."""
+"""Find the file versions that contain under-replicated chunks."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Collection, Mapping
 from dfs_core.catalog.query import CatalogReader
 from dfs_core.encoding.admin_messages import HealthItem, ItemsListed
 
-LOOK_VERSIONS = 2048  # examined for one answer
+LOOK_VERSIONS = 2048  # the most versions that are scanned for one response
 
-LOOK_CHUNKS = 262_144  # likewise; each version is examined completely
+LOOK_CHUNKS = 262_144  # the same limit in chunks; a version is always scanned completely
 
-_AT_ONCE = 128
+_QUERY_VERSIONS = 128
 
 
 def short_versions(
@@ -24,25 +24,29 @@ def short_versions(
     version: int,
     limit: int,
 ) -> ItemsListed:
-    """The versions after this one that have chunks in `short` (address → copies). Blocks. StoreError.
+    """Return up to `limit` versions after (`key`, `version`) that contain an under-replicated chunk.
 
-    `lost`: the addresses of which no node can have a copy.
+    `copy_counts` maps each under-replicated chunk to its current number of copies, and `lost` lists the chunks of which
+    no node can have a copy. The result names the position at which to continue, or an empty key if the scan is
+    complete.
+
+    Does blocking I/O. Raises StoreError if the catalog cannot be read.
     """
     items: list[HealthItem] = []
-    looked = chunks = 0
+    scanned = chunks = 0
     while short:
-        found = catalog.chunked(key, version, _AT_ONCE)
+        found = catalog.chunked(key, version, _QUERY_VERSIONS)
         if not found:
             break
         for each in found:
-            if len(items) >= limit or looked >= LOOK_VERSIONS or chunks >= LOOK_CHUNKS:
+            if len(items) >= limit or scanned >= LOOK_VERSIONS or chunks >= LOOK_CHUNKS:
                 return ItemsListed(items, key, version, wanted)
             key, version = each.key, each.number
-            looked, chunks = looked + 1, chunks + each.chunks
+            scanned, chunks = scanned + 1, chunks + each.chunks
             addresses = (address for address, _ in catalog.chunks_of(each.version_id))
-            found_short = [address for address in addresses if address in short]
-            if found_short:
-                fewest = min(short[address] for address in found_short)
-                gone = sum(address in lost for address in found_short)
-                items.append(HealthItem(key, version, each.size, each.chunks, len(found_short), fewest, gone))
+            affected = [address for address in addresses if address in short]
+            if affected:
+                fewest = min(short[address] for address in affected)
+                gone = sum(address in lost for address in affected)
+                items.append(HealthItem(key, version, each.size, each.chunks, len(affected), fewest, gone))
     return ItemsListed(items, "", 0, wanted)

@@ -1,12 +1,13 @@
-"""Copying, moving, composing, removing and repairing versions.
+"""Copy, move, compose, remove and repair file versions.
 
-A manifest is encrypted for its key and version id, so a new version needs a new manifest, but it refers to the same
-chunks. Copying and moving name the source in the commit: it must still exist, and for a move it must be current and is
-removed by the same entry.
+A manifest is encrypted for its key and version id. A copy therefore needs a new manifest, but references the same
+chunks. The commit of a copy or a move names its source, which must still exist. For a move, the source must also be the
+current version, and the same log entry removes it.
 
-Composing needs the hash of the complete file. A client that has seen all parts can name it; otherwise this node reads
-them once. A wrong hash harms only the file that the client makes, which it could as well fill with wrong data. A part
-whose content is in its version's head is stored as a chunk first.
+Composing concatenates several versions into one, and needs the hash of the whole file. A client that has seen all parts
+can supply the hash; otherwise this node reads the parts once. The client is trusted, because a wrong hash harms only
+the file that it is creating, which it could just as well fill with wrong data. An inline part is first stored as a
+chunk.
 """
 
 from __future__ import annotations
@@ -33,11 +34,14 @@ from dfs_core.replication.files.reader import FileReader, OpenVersion
 from dfs_core.replication.files.writer import ByteSource, FileWriter, StoreRequest, refusal
 from dfs_core.replication.log.context import FullContext
 
-CLAIMS_AT_ONCE = 32  # manifest pages in one log entry: at most 6 MB
+CLAIMS_AT_ONCE = 32  # manifest pages per log entry, which then has at most 6 MB
 
 
-class _Claim(NamedTuple):
-    """A page of the new manifest. Its chunks existed at the log index `as_of`; `renew` returns a newer one."""
+class _PendingPage(NamedTuple):
+    """A page of a new manifest that the log does not reference yet.
+
+    Its chunks existed at the log index `as_of`. `recount()` confirms them again and returns a newer index.
+    """
 
     page: ManifestPage
     as_of: int
@@ -45,7 +49,7 @@ class _Claim(NamedTuple):
 
 
 class FileCopier:
-    """Creates versions from other versions."""
+    """Creates new versions from the chunks of existing ones, for copying, moving and composing files."""
 
     def __init__(self, *, reader: FileReader, writer: FileWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -53,33 +57,36 @@ class FileCopier:
     async def copy(
         self, source: OpenVersion, target: str, version_id: VersionId, *, move: bool, expects: int = -1
     ) -> FileStored:
-        """Commit `target` with the content of `source`. `move`: remove `source` in the same step.
+        """Commit a new version of the key `target` with the content of `source`.
 
-        Refused: the source was removed, or for a move is no longer current. Other errors as for `FileWriter.store`.
-        `expects`: as in `StoreRequest`.
+        With `move`, the same log entry removes the source key. `expects` is the version number that `target` must
+        currently have (0 if it must not exist, -1 for no condition).
+
+        Raises Refused if the source version no longer exists or, for a move, is no longer current. Other errors are
+        those of `FileWriter.store`.
         """
         version = source.version
         request = StoreRequest(target, version_id, version.size, version.mtime_ns, version.mode)
 
-        def named(commit: Commit) -> Commit:
+        def with_source(commit: Commit) -> Commit:
             return msgspec.structs.replace(
                 commit, source_key=version.key, source_version=version.number, moves=move, expects=expects
             )
 
-        return await self._commit(request, source.head, [source], named)
+        return await self._commit(request, source.head, [source], with_source)
 
     async def compose(self, request: StoreRequest, sources: Sequence[OpenVersion], progress: Progress) -> FileStored:
-        """Commit a version with the contents of all sources in this order.
+        """Commit a new version whose content is the concatenation of `sources`.
 
-        `progress` is called with the number of bytes read. InvalidInput: too many parts. Refused: a source was deleted.
-        Other errors as for reading and for `FileWriter.store`.
+        `progress` is called with the number of bytes read for hashing. Raises InvalidInput if there are too many parts,
+        and Refused if a source has been deleted. Other errors are those of `FileReader.stream` and `FileWriter.store`.
         """
         head = await self._head(request, sources, progress)
         return await self._commit(request, head, sources, lambda commit: commit)
 
     async def _head(self, request: StoreRequest, sources: Sequence[OpenVersion], progress: Progress) -> Head:
-        filled = [source for source in sources if source.head.size] or sources[:1]
-        heads = [source.head for source in filled]
+        nonempty = [source for source in sources if source.head.size] or sources[:1]
+        heads = [source.head for source in nonempty]
         size, chunk_bytes = sum(head.size for head in heads), max(head.chunk_bytes for head in heads)
         if size <= INLINE_BYTES_MAX and all(head.inline is not None for head in heads):
             content = b"".join(head.inline or b"" for head in heads)
@@ -94,7 +101,7 @@ class FileCopier:
             content_hash = request.content_hash
             progress(size, frozenset(), size)
         else:
-            content_hash = await self._hash(filled, progress)
+            content_hash = await self._hash(nonempty, progress)
         return Head(chunk_bytes, size, content_hash, None, request.attributes(), parts)
 
     async def _hash(self, sources: Sequence[OpenVersion], progress: Progress) -> bytes:
@@ -109,16 +116,18 @@ class FileCopier:
     async def _commit(
         self, request: StoreRequest, head: Head, sources: Sequence[OpenVersion], change: Callable[[Commit], Commit]
     ) -> FileStored:
-        """Refer to the chunks of all sources and commit. `change` may modify the command."""
+        """Reference the chunks of all `sources` and commit the new version. `change` can modify the commit command
+        first.
+        """
         epoch, chunks = self._writer.epoch, 0
-        last: _Claim | None = None  # its page goes with the commit
-        waiting: list[_Claim] = []
+        last: _PendingPage | None = None  # the last page is part of the commit command
+        waiting: list[_PendingPage] = []
         try:
             if head.inline is None:
-                async for claim in self._claims(request, sources, epoch):
-                    chunks += len(claim.page.addresses) // Address.size
+                async for pending in self._pending_pages(request, sources, epoch):
+                    chunks += len(pending.page.addresses) // Address.size
                     waiting += [last] if last else []
-                    last = claim
+                    last = pending
                     if len(waiting) == CLAIMS_AT_ONCE:
                         await self._refer(request, waiting)
                         waiting = []
@@ -142,38 +151,44 @@ class FileCopier:
             copies=0,
         )
 
-    async def _refer(self, request: StoreRequest, claims: Sequence[_Claim]) -> None:
-        """Refer to these pages in the log until the commit."""
+    async def _refer(self, request: StoreRequest, pages: Sequence[_PendingPage]) -> None:
+        """Record these manifest pages in the log, which protects their chunks from garbage collection until the
+        commit.
+        """
         id_, copies = request.version_id.digest, await self._writer.chunks.wanted.for_keys([request.key])
         commands = (
-            (Refer(self._writer.command_id(), id_, claim.page, claim.as_of, copies), claim.renew) for claim in claims
+            (Refer(self._writer.command_id(), id_, pending.page, pending.as_of, copies), pending.renew)
+            for pending in pages
         )
         done = await asyncio.gather(*(self._writer.claim(*one) for one in commands), return_exceptions=True)
         for outcome in done:
             if isinstance(outcome, BaseException):
                 raise outcome
 
-    async def _claims(self, request: StoreRequest, sources: Sequence[OpenVersion], epoch: int) -> AsyncIterator[_Claim]:
-        """The pages of all sources in order, encrypted for the new version."""
+    async def _pending_pages(
+        self, request: StoreRequest, sources: Sequence[OpenVersion], epoch: int
+    ) -> AsyncIterator[_PendingPage]:
+        """Yield the manifest pages of all `sources` in order, renumbered and encrypted for the new version."""
         number = 0
         for source in sources:
             if source.head.inline is not None:
                 if source.head.size:
                     number += 1
-                    yield await self._stored(request, source.head.inline, number, epoch)
+                    yield await self._store_inline_part(request, source.head.inline, number, epoch)
                 continue
-            proof = partial(self._as_of, source)
-            as_of = await proof()
-            for own in range(1, source.head.pages + 1):
+            confirm_source = partial(self._as_of, source)
+            as_of = await confirm_source()
+            for source_page in range(1, source.head.pages + 1):
                 number += 1
-                page, stored = await self._reader.page(source, own)
+                page, stored = await self._reader.page(source, source_page)
                 sealed = self._writer.seal_part(encode_page(page), request.key, request.version_id, number, epoch)
-                yield _Claim(msgspec.structs.replace(stored, number=number, sealed=sealed), as_of, proof)
+                yield _PendingPage(msgspec.structs.replace(stored, number=number, sealed=sealed), as_of, confirm_source)
 
     async def _as_of(self, source: OpenVersion) -> int:
-        """A log index at which the source's chunks existed: read first, and the source still exists afterwards.
+        """Return a log index at which the chunks of `source` are known to have existed.
 
-        Since the source refers to them, they were not condemned before.
+        The index is read first, and then the source is checked. If it still exists, it has referenced its chunks all
+        along, so no entry up to that index condemned them. Raises Refused if the source no longer exists.
         """
         as_of = self._writer.chunks.fence.newest
         version = source.version
@@ -183,30 +198,33 @@ class FileCopier:
             raise Refused("source", f"{version.key!r} has no version {version.number} any more") from error
         return as_of
 
-    async def _stored(self, request: StoreRequest, content: bytes, number: int, epoch: int) -> _Claim:
-        """A page with one new chunk."""
+    async def _store_inline_part(self, request: StoreRequest, content: bytes, number: int, epoch: int) -> _PendingPage:
+        """Store the `content` of an inline source as a new chunk, and return manifest page `number` with just that
+        chunk.
+        """
         chunks = self._writer.chunks
         copies = await chunks.wanted.for_keys([request.key])
         needed = self._writer.needed(request, copies)
         sealed = await asyncio.to_thread(self._writer.seal_chunk, memoryview(content), len(content), epoch)
         placed = await chunks.spread_one(sealed.address, sealed.data, needed, chunks.fence.newest, copies=copies)
         ref = ChunkRef(sealed.address.digest, sealed.secret, len(content))
-        again = partial(renew, [sealed.address], needed, chunks=chunks, window=self._writer.window)
-        return _Claim(self._writer.seal_page([ref], number, request, epoch), placed.as_of, again)
+        recount = partial(renew, [sealed.address], needed, chunks=chunks, window=self._writer.window)
+        return _PendingPage(self._writer.seal_page([ref], number, request, epoch), placed.as_of, recount)
 
 
 class KeyRemover:
-    """Removes keys by adding a tombstone, which can be undone while the history is kept, or by deleting everything
-    (`purge`).
+    """Removes keys, either by adding a tombstone or by purging all their versions.
+
+    A tombstone can be undone for as long as the key's history is retained.
     """
 
     def __init__(self, context: FullContext, writer: FileWriter) -> None:
         self._catalog, self._clock, self._writer = context.catalog, context.clock, writer
 
     async def below(self, folder: str, *, purge: bool = False) -> list[str]:
-        """All current keys below `folder` in this node's catalog, sorted.
+        """Return all existing keys below `folder` from this node's catalog, in sorted order.
 
-        `purge`: also removed keys that still have a history.
+        With `purge`, also return removed keys that still have a history.
         """
         found: list[str] = []
         while True:
@@ -222,15 +240,15 @@ class KeyRemover:
         return [version.key for version in self._catalog.list(prefix, after, LIST_PAGE_MAX)]
 
     async def remove(self, keys: Sequence[str], *, purge: bool = False) -> tuple[list[str], list[str]]:
-        """Returns the removed keys and those that did not exist. After an error, some may be removed.
+        """Remove `keys`, and return two lists: the keys that were removed and the keys that did not exist.
 
-        Each key is a command of its own, and many share a log entry. `purge` deletes the complete history, also of keys
-        that were removed before.
+        Each key is a separate command, although many share a log entry, so some keys may already be removed when an
+        error is raised. With `purge`, the whole history is deleted, even for keys that were removed earlier.
         """
         removed: list[str] = []
         missing: list[str] = []
         parts = [key for key in keys if purge and is_hidden(key)]
-        of_parts = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
+        part_chunks = await asyncio.to_thread(self._chunks_of, parts) if parts else {}
         for start in range(0, len(keys), ENTRY_COMMANDS_MAX):
             part = keys[start : start + ENTRY_COMMANDS_MAX]
             wall_ms = int(self._clock.wall() * 1000)
@@ -239,18 +257,18 @@ class KeyRemover:
                 if outcome.reason not in ("", "missing"):
                     raise refusal(outcome)
                 (missing if outcome.reason else removed).append(key)
-        self._writer.discard_unreferenced(of_parts)  # an upload that was given up leaves nothing behind
+        self._writer.discard_unreferenced(part_chunks)  # so that an aborted multipart upload leaves no chunks behind
         return removed, missing
 
     def _chunks_of(self, keys: Sequence[str]) -> dict[bytes, int]:
-        """The chunks of the current versions, with their sizes."""
+        """Return the size by address of each chunk in the current versions of `keys`. Does blocking I/O."""
         versions = filter(None, map(self._catalog.current, keys))
         return {address: size for each in versions for address, size in self._catalog.chunks_of(each.version_id)}
 
 
-KEEPS_CURRENT = {"history_versions": 1, "history_ms": 0, "removed_ms": 1000}  # the shortest possible retention
+KEEPS_CURRENT = {"history_versions": 1, "history_ms": 0, "removed_ms": 1000}  # keeps only current versions
 
-TOMBSTONE_AGE_S = 1.1  # the age at which `removed_ms` above allows deleting a removed version
+TOMBSTONE_AGE_S = 1.1  # the age at which `removed_ms` above allows a removed key's last version to be deleted
 
 
 class FileRepairer:
@@ -261,32 +279,35 @@ class FileRepairer:
         self._reader, self._writer, self._chunks = reader, writer, writer.chunks
 
     async def mend(self, opened: OpenVersion, source: ByteSource) -> FileMended:
-        """Store each chunk of the version that no reachable node has, with data from `source`.
+        """Restore the chunks of a version that no reachable node has, from an intact copy of the file in `source`.
 
-        Reads `source` to its end. NotEnoughCopies: there are too few nodes; restored chunks stay.
+        Always reads `source` to its end. Raises NotEnoughCopies if a chunk cannot reach its write quorum; chunks that
+        were restored before then are kept.
         """
         buffer = bytearray(opened.head.chunk_bytes)
-        mended = missing = 0
+        repaired = missing = 0
         for number in range(1, opened.head.pages + 1):
             page, _ = await self._reader.page(opened, number)
             as_of = self._chunks.fence.newest
             addresses = [Address(ref.address) for ref in page.refs]
             held = await self._chunks.held_by(addresses, self._chunks.reachable(), as_of)
-            there = frozenset[Address]().union(*held.values())
+            available = frozenset[Address]().union(*held.values())
             for ref, address in zip(page.refs, addresses, strict=True):
                 length = await source.read_into(memoryview(buffer)[: ref.length])
-                if address in there:
+                if address in available:
                     continue
-                if length == ref.length and await self._put_back(ref, buffer, page.epoch, as_of):
-                    mended += 1
+                if length == ref.length and await self._restore_chunk(ref, buffer, page.epoch, as_of):
+                    repaired += 1
                 else:
                     missing += 1
         while await source.read_into(memoryview(buffer)):
             pass
-        return FileMended(opened.version.key, opened.version.number, opened.version.chunks, mended, missing)
+        return FileMended(opened.version.key, opened.version.number, opened.version.chunks, repaired, missing)
 
-    async def _put_back(self, ref: ChunkRef, buffer: bytearray, epoch: int, as_of: int) -> bool:
-        """False: the data differs from the stored chunk."""
+    async def _restore_chunk(self, ref: ChunkRef, buffer: bytearray, epoch: int, as_of: int) -> bool:
+        """Encrypt the data in `buffer` and replicate it as the chunk `ref`. Returns False if the data does not match
+        `ref`.
+        """
         sealed = await asyncio.to_thread(self._writer.seal_chunk, buffer, ref.length, epoch)
         if sealed.address.digest != ref.address:
             return False
@@ -296,22 +317,22 @@ class FileRepairer:
         return True
 
     async def give_up(self, key: str, numbers: Sequence[int]) -> list[int]:
-        """Delete these versions of the key for ever. Returns the deleted ones.
+        """Permanently delete these versions of `key`, and return the numbers of those that no longer exist.
 
-        The current version stays, and also the newest one of a key that was removed a moment ago. Refused: after a
-        forced recovery, nothing is deleted until an operator allows it.
+        The current version is never deleted, nor is the newest version of a key that was removed only a moment ago.
+        Raises Refused during the GC pause after a forced recovery, until an operator lifts it.
         """
-        wanted = sorted(set(numbers))
-        for start in range(0, len(wanted), EXPIRE_VERSIONS_MAX):
-            part = wanted[start : start + EXPIRE_VERSIONS_MAX]
+        requested = sorted(set(numbers))
+        for start in range(0, len(requested), EXPIRE_VERSIONS_MAX):
+            part = requested[start : start + EXPIRE_VERSIONS_MAX]
             outcome = await self._expire(key, part)
             if outcome.reason == "kept" and await self._is_removed(key):
                 await self._clock.sleep(TOMBSTONE_AGE_S)
                 outcome = await self._expire(key, part)
             if outcome.reason not in ("", "kept"):
                 raise Refused(outcome.reason, outcome.text)
-        left = await asyncio.gather(*(asyncio.to_thread(self._catalog.version, key, number) for number in wanted))
-        return [number for number, version in zip(wanted, left, strict=True) if version is None]
+        left = await asyncio.gather(*(asyncio.to_thread(self._catalog.version, key, number) for number in requested))
+        return [number for number, version in zip(requested, left, strict=True) if version is None]
 
     async def _is_removed(self, key: str) -> bool:
         newest = await asyncio.to_thread(self._catalog.newest, key)
@@ -322,9 +343,9 @@ class FileRepairer:
         now = cluster.settings if cluster is not None else {}
         return await self._consensus.propose(
             Expire(self._writer.command_id(), key, numbers),
-            before=self._set(KEEPS_CURRENT),
-            behind=self._set({name: now[name] for name in KEEPS_CURRENT}),
+            before=self._setting_commands(KEEPS_CURRENT),
+            behind=self._setting_commands({name: now[name] for name in KEEPS_CURRENT}),
         )
 
-    def _set(self, settings: Mapping[str, int]) -> list[AnyCommand]:
+    def _setting_commands(self, settings: Mapping[str, int]) -> list[AnyCommand]:
         return [SetSetting(self._writer.command_id(), name, value) for name, value in settings.items()]

@@ -1,11 +1,20 @@
-"""Storing files: cutting, encrypting and sending chunks, and committing the version.
+"""The write path: split a file into chunks, encrypt and replicate them, and commit the new version.
 
-A store first makes all chunks durable on enough holders, then commits the version, and returns when it is applied on
-this node. If it ends early, only unreferenced chunks remain, which are collected later, and the log entries that
-`Abandon` ends.
+`FileWriter.store` is the entry point. An upload has three steps:
 
-The data in flight is bounded, so a slow holder slows stores down instead of using memory. Chunks that a holder already
-has are not sent.
+1. `Upload` reads the stream, encrypts the chunks, and sends them to their holders in batches (`chunk_batch.py`). Chunks
+   that a holder already has are not sent.
+2. When all chunks of a full manifest page are durable on a write quorum, a `Refer` command records the page in the log,
+   which protects its chunks from garbage collection.
+3. A `Commit` command adds the last page and creates the version. The upload returns once this node has applied it.
+
+A very small file has no chunks: its content is stored inline, in the head of its manifest.
+
+Invariant: the log never references a chunk before the chunk has reached its write quorum. An upload that ends early
+leaves only unreferenced chunks, which are deleted later, and the references from its `Refer` commands, which `Abandon`
+drops.
+
+The amount of data in flight is bounded, so a slow holder slows uploads down instead of increasing memory use.
 """
 
 from __future__ import annotations
@@ -56,26 +65,30 @@ from dfs_core.replication.files.chunk_batch import ChunkBatch, Progress, Sent, s
 from dfs_core.replication.log.context import FullContext
 from dfs_core.store.blocking_io import finish_in_thread, finished
 
-_DISCARD = "discard"  # the name of tasks that delete what a failed store has sent
-BATCH_BYTES = 2 * MIB  # of small chunks that are sent together, or a third of the window; each large one is sent alone
+_DISCARD = "discard"  # the name of the background tasks that delete the chunks of a failed upload
+# Small chunks are sent in batches of up to this size, or of a third of the upload's window if that is less. A larger
+# chunk is a batch of its own.
+BATCH_BYTES = 2 * MIB
 
 
 class ByteSource(Protocol):
-    """The data of a file."""
+    """A stream that provides the content of a file to upload."""
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Fill `buffer` and return the number of bytes; fewer than its size means the end."""
+        """Fill `buffer` and return the number of bytes read, which is less than its size only at the end of the
+        stream.
+        """
         ...
 
 
 class BytesSource:
-    """Data in memory."""
+    """A `ByteSource` that reads from bytes in memory."""
 
     def __init__(self, data: bytes) -> None:
         self._rest = memoryview(data)
 
     async def read_into(self, buffer: memoryview) -> int:
-        """Copy the next bytes."""
+        """Copy the next bytes into `buffer` and return how many were copied."""
         part, self._rest = self._rest[: len(buffer)], self._rest[len(buffer) :]
         buffer[: len(part)] = part
         return len(part)
@@ -86,11 +99,14 @@ Confirm = Callable[[bytes], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class StoreRequest:
-    """The properties of a version to store. `size` -1: unknown. `min_copies` 0: the cluster's usual number.
+    """The parameters of one upload: the key, id and metadata of the new version.
 
-    `confirm` is called with the content's hash before the commit; if it raises, nothing is stored. `expects`: as in
-    `Commit`. `attributes()` is called at the end of the stream; attributes need the cluster level SERVES_OBJECTS.
-    `content_hash`: for `FileCopier.compose`, if the client knows it.
+    - `size` is the announced size in bytes, or -1 if it is unknown.
+    - `min_copies` is the write quorum, or 0 for the cluster's default.
+    - `confirm` is called with the content hash before the commit. If it raises, nothing is stored.
+    - `expects` is the version number that the key must currently have: 0 if it must not exist, -1 for no condition.
+    - `attributes()` is called at the end of the stream. Attributes require the feature level LEVEL_S3.
+    - `content_hash` is used only by `FileCopier.compose`, and is empty unless the client knows the hash.
     """
 
     key: str
@@ -106,7 +122,11 @@ class StoreRequest:
 
 
 class DiscardChunks(Protocol):
-    """Deletes chunks, given with their sizes: at once, or when somebody needs the room."""
+    """A callback that deletes the chunks of a failed upload, given as a mapping from address to size.
+
+    Unless `immediately` is set, the chunks are kept for a while, or until their space is needed, so that a retry does
+    not have to send them again.
+    """
 
     def __call__(self, chunks: Mapping[bytes, int], *, at_once: bool) -> Awaitable[None]: ...
 
@@ -115,21 +135,24 @@ Claim = Refer | Commit | KeepSnapshot
 
 
 def check_size(request: StoreRequest, size: int) -> None:
-    """FileChanged: the stream does not have the announced size."""
+    """Raise FileChanged if `size`, the number of bytes read, exceeds the maximum file size or differs from the
+    announced size.
+    """
     if size > FILE_BYTES_MAX:
-        raise FileChanged(f"{request.key!r} is larger than the {FILE_BYTES_MAX} bytes that a file may have")
+        raise FileChanged(f"{request.key!r} is larger than the maximum file size of {FILE_BYTES_MAX} bytes")
     if request.size not in (-1, size):
         raise FileChanged(
-            f"{request.key!r} changed while it was read: {request.size} bytes were announced, {size} came; "
+            f"{request.key!r} changed while it was read: {request.size} bytes were announced, {size} arrived; "
             "nothing was stored, try again"
         )
 
 
 class Upload:
-    """The chunks of one large file: encrypted, sent, counted, and collected into manifest pages.
+    """One upload in progress: encrypts a file's chunks, sends them, and collects them into manifest pages.
 
-    `take` reads the stream and fills one batch after the other. The log refers to each full page once its chunks are
-    safe. `last_page` waits for the rest.
+    Call `read_stream`, which fills and sends one `ChunkBatch` after another. Each full page is recorded in the log as
+    soon as its chunks are durable. Then call `last_page` to wait for the remaining chunks, commit the version, and call
+    `finish`. After an error, call `abort` instead.
     """
 
     def __init__(
@@ -141,17 +164,17 @@ class Upload:
         progress: Progress,
         copies: int = 0,
     ) -> None:
-        """`copies`: how many are to be made of each chunk; 0: the setting."""
+        """Prepare the upload. `copies` is the target number of copies per chunk, or 0 for the cluster's setting."""
         self._writer, self._request, self._epoch, self._progress = writer, request, epoch, progress
         self._chunk_bytes, self._copies, self._needed = chunk_bytes, copies, writer.needed(request, copies)
         self._hash = blake3()
-        self._memory = Share(writer.windows.store, writer.window)  # for chunks until they are sent
-        self._filling: ChunkBatch | None = None
+        self._memory = Share(writer.windows.store, writer.window)  # limits the chunks that are still being sent
+        self._open_batch: ChunkBatch | None = None
         self._page: list[ChunkBatch] = []
-        self._undecided: list[ChunkBatch] = []  # those with chunks that the log does not refer to
-        self._older: set[bytes] = set()  # chunks that were part of a file before
+        self._unreferenced: list[ChunkBatch] = []  # batches whose chunks the log does not reference yet
+        self._preexisting: set[bytes] = set()  # chunks that the catalog knew before this upload referenced them
         self._pages = 0
-        self._under_way: dict[Address, ChunkBatch] = {}
+        self._in_flight: dict[Address, ChunkBatch] = {}
         self._sending: set[asyncio.Task[None]] = set()
         self._referring: asyncio.Task[None] | None = None
         self._failure: DfsError | None = None
@@ -163,21 +186,26 @@ class Upload:
         return self._hash.digest()
 
     async def take(self, buffer: bytearray | memoryview, length: int, source: ByteSource) -> None:
-        """Read the stream to its end. Afterwards all chunks are encrypted and being sent."""
+        """Read `source` to its end, encrypting each chunk and starting to send it.
+
+        `buffer` holds the first `length` bytes, which the caller has already read. Sends may still be running on
+        return. Raises FileChanged if the stream does not have the announced size, and NotEnoughCopies if a chunk that
+        was sent earlier has failed to reach its write quorum.
+        """
         if 0 < length == len(buffer) < self._chunk_bytes:
             raise FileChanged(f"{self._request.key!r} grew while it was read; nothing was stored, try again")
         spare: bytearray | memoryview = untouched(self._chunk_bytes)
         while length:
-            batch = await self._with_room(length)
+            batch = await self._next_batch(length)
             sealing = asyncio.create_task(finish_in_thread(self._seal, batch, buffer, length))
             try:
-                following = await source.read_into(memoryview(spare)) if length == self._chunk_bytes else 0
+                next_length = await source.read_into(memoryview(spare)) if length == self._chunk_bytes else 0
             finally:
-                await finished(sealing)  # until then, the thread uses `buffer` and the memory of the batch
+                await finished(sealing)  # the thread uses `buffer` and the batch's memory until it finishes
             self.size += length
             if not batch.has_room(self._chunk_bytes):
                 self._send()
-            buffer, spare, length = spare, buffer, following
+            buffer, spare, length = spare, buffer, next_length
         check_size(self._request, self.size)
         self._send()
 
@@ -185,41 +213,57 @@ class Upload:
         self._hash.update(memoryview(buffer)[:length])
         batch.seal(buffer, length, self._epoch, self._progress)
 
-    async def _with_room(self, length: int) -> ChunkBatch:
-        """The batch for the next chunk. All others are being sent while this waits for memory, so that they end."""
+    async def _next_batch(self, length: int) -> ChunkBatch:
+        """Return the batch for the next chunk, which has `length` bytes, starting a new batch if necessary.
+
+        A new batch may have to wait for memory. This cannot deadlock: all earlier batches are already being sent, and
+        they free their memory when they finish. Raises the error of an earlier batch if one has failed.
+        """
         if self._failure is not None:
             raise self._failure
-        if self._filling is not None:
-            return self._filling
+        if self._open_batch is not None:
+            return self._open_batch
         in_page = sum(len(batch.refs) for batch in self._page)
         if in_page == PAGE_CHUNKS_MAX:
             await self._refer()
             in_page = 0
-        room = sealed_size(length)
-        if length == self._chunk_bytes:  # more may follow
-            room *= max(1, min(BATCH_BYTES // room, self._writer.windows.store // 3 // room, PAGE_CHUNKS_MAX - in_page))
-        await self._memory.take(room)
-        freed = partial(self._memory.give_back, room)
-        self._filling = ChunkBatch(self._writer, room, self._needed, freed, self._under_way, copies=self._copies)
-        return self._filling
+        batch_bytes = sealed_size(length)
+        if length == self._chunk_bytes:  # a full chunk, so more may follow
+            batch_bytes *= max(
+                1,
+                min(
+                    BATCH_BYTES // batch_bytes,
+                    self._writer.windows.store // 3 // batch_bytes,
+                    PAGE_CHUNKS_MAX - in_page,
+                ),
+            )
+        await self._memory.take(batch_bytes)
+        on_freed = partial(self._memory.give_back, batch_bytes)
+        self._open_batch = ChunkBatch(
+            self._writer, batch_bytes, self._needed, on_freed, self._in_flight, copies=self._copies
+        )
+        return self._open_batch
 
     def _send(self) -> None:
-        if self._filling is None:
+        if self._open_batch is None:
             return
-        batch, self._filling = self._filling, None
+        batch, self._open_batch = self._open_batch, None
         self._page.append(batch)
-        self._undecided.append(batch)
+        self._unreferenced.append(batch)
         sending = batch.send(hurry=self.size <= self._writer.windows.hurried)
         self._sending.add(sending)
-        sending.add_done_callback(lambda _: self._ended(sending, batch))
+        sending.add_done_callback(lambda _: self._on_sent(sending, batch))
         batch.release()
 
-    def _ended(self, sending: asyncio.Task[None], batch: ChunkBatch) -> None:
+    def _on_sent(self, sending: asyncio.Task[None], batch: ChunkBatch) -> None:
         self._sending.discard(sending)
         self._failure = self._failure or next(iter(batch.errors().values()), None)
 
     async def _refer(self) -> None:
-        """The page is full: once its chunks are safe, refer to them in the log. One page at a time."""
+        """Start a task that records the current, full manifest page in the log once its chunks are durable.
+
+        Waits for the previous page first, so only one such task runs at a time.
+        """
         page, self._page = self._page, []
         if self._referring is not None:
             await self._referring
@@ -227,31 +271,34 @@ class Upload:
         self._referring = asyncio.create_task(self._refer_page(page, self._pages), name=f"refer-{self._pages}")
 
     async def _refer_page(self, batches: Sequence[ChunkBatch], number: int) -> None:
-        page = await self._safe_page(batches, number)
-        self._older |= await asyncio.to_thread(self._writer.known, split_addresses(page.addresses))
+        page = await self._durable_page(batches, number)
+        self._preexisting |= await asyncio.to_thread(self._writer.known, split_addresses(page.addresses))
         self._referred = True
         id_ = self._request.version_id.digest
         command = Refer(self._writer.command_id(), id_, page, _as_of(batches), self._copies)
-        await self._writer.claim(command, lambda: self._renew(batches))
-        self._decide(batches)
+        await self._writer.claim(command, lambda: self._recount(batches))
+        self._unpin(batches)
 
-    def _decide(self, batches: Sequence[ChunkBatch]) -> None:
+    def _unpin(self, batches: Sequence[ChunkBatch]) -> None:
         for batch in batches:
             batch.decide()
-        self._undecided = [batch for batch in self._undecided if batch not in batches]
+        self._unreferenced = [batch for batch in self._unreferenced if batch not in batches]
 
     def end(self) -> None:
-        """The version is committed."""
-        self._decide(self._undecided)
+        """Unpin the remaining chunks. Call this after the version has been committed."""
+        self._unpin(self._unreferenced)
 
     async def last_page(self) -> ManifestPage:
-        """Wait until every chunk is safe, and return the page for the commit, which is never empty."""
+        """Wait until every chunk has reached its write quorum, and return the last manifest page for the commit.
+
+        The page is never empty. Raises NotEnoughCopies if a chunk cannot reach its quorum.
+        """
         if self._referring is not None:
             await self._referring
         self._pages += 1
-        return await self._safe_page(self._page, self._pages)
+        return await self._durable_page(self._page, self._pages)
 
-    async def _safe_page(self, batches: Sequence[ChunkBatch], number: int) -> ManifestPage:
+    async def _durable_page(self, batches: Sequence[ChunkBatch], number: int) -> ManifestPage:
         await asyncio.gather(*(batch.safe() for batch in batches))
         for batch in batches:
             self.sent.add(len(batch.refs), batch.placed(batch.own))
@@ -260,28 +307,32 @@ class Upload:
 
     @property
     def as_of(self) -> int:
-        """The log index with which the last page's holders were asked."""
+        """The log index as of which the holders confirmed the chunks of the last manifest page."""
         return _as_of(self._page)
 
     async def renew_last(self) -> int:
-        """Count the copies of the last page again. Returns the new log index; see `renew`."""
-        return await self._renew(self._page)
+        """Recount the copies of the last page's chunks with `recount_copies`, and return the new `as_of` index."""
+        return await self._recount(self._page)
 
-    async def _renew(self, batches: Sequence[ChunkBatch]) -> int:
+    async def _recount(self, batches: Sequence[ChunkBatch]) -> int:
         addresses = list(dict.fromkeys(Address(ref.address) for batch in batches for ref in batch.refs))
         return await renew(addresses, self._needed, chunks=self._writer.chunks, window=self._writer.window)
 
     async def give_up(self, error: BaseException) -> None:
-        """Stop sending, and delete what was sent in the background, so that the caller gets the error at once."""
+        """Stop sending after the upload failed with `error`.
+
+        Chunks that were already sent are deleted in the background, so that the caller can report the error
+        immediately.
+        """
         tasks = [task for task in (*self._sending, self._referring) if task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        if self._filling is not None:
-            self._filling.release()
-        chunks = {address: size for batch in self._undecided for address, size in batch.sizes().items()}
-        self._decide(self._undecided)
-        self._writer.discard(self._request, chunks, error, self._older if self._referred else None)
+        if self._open_batch is not None:
+            self._open_batch.release()
+        chunks = {address: size for batch in self._unreferenced for address, size in batch.sizes().items()}
+        self._unpin(self._unreferenced)
+        self._writer.discard(self._request, chunks, error, self._preexisting if self._referred else None)
 
 
 def _as_of(batches: Sequence[ChunkBatch]) -> int:
@@ -294,11 +345,17 @@ assert SEALED_BYTES_MAX <= STORE_WINDOW_BYTES <= STORES_WINDOW_BYTES
 _log = logging.getLogger(__name__)
 
 
-CLAIMS_MAX = 4  # attempts to refer to a page; each failure means that another entry condemned one of its chunks
+# Attempts to commit a command that references chunks. Each failed attempt means that another log entry condemned one of
+# the chunks.
+CLAIMS_MAX = 4
 
 
 class FileWriter:
-    """Stores files through one node. Supports concurrent stores."""
+    """Uploads files to the cluster through this node. Many uploads can run concurrently.
+
+    Besides `store`, it provides the steps (encrypting, building and proposing commits, cleaning up) that batch uploads,
+    copies and catalog snapshots share with it.
+    """
 
     def __init__(
         self,
@@ -311,24 +368,35 @@ class FileWriter:
         windows: Windows | None = None,
         throw_away: DiscardChunks | None = None,
     ) -> None:
-        """`durable_copies(copies)`: how many each chunk must have before the commit, if so many are wanted; 0: the
-        setting. `chunk_bytes()`: the size into which new files are cut. `throw_away` deletes chunks that were never
-        part of a file.
+        """Create the writer of a full node.
+
+        - `durable_copies(copies)` returns the default write quorum for a target number of copies (0 means the cluster's
+          setting).
+        - `chunk_bytes()` returns the configured chunk size for new files.
+        - `discard_chunks` deletes chunks of failed uploads, which were never part of a file.
         """
-        self._throw_away = throw_away
+        self._discard_chunks = throw_away
         self._context, self._secrets, self._durable_copies = context, secrets, durable_copies
         self.consensus, self.chunks, self.chunk_bytes = context.consensus, chunks, chunk_bytes
         self.windows = windows or Windows()
-        self.window = Budget(self.windows.stores)  # for the chunks of all stores
+        self.window = Budget(self.windows.stores)  # memory for the chunks of all uploads together
         self.buffers = Buffers()
         self.background: set[asyncio.Task[None]] = set()
 
     async def store(self, request: StoreRequest, source: ByteSource, progress: Progress) -> FileStored:
-        """Store `source` as a new version of the key. Returns when it is committed and applied on this node.
+        """Store `source` as a new version of `request.key`, and return once this node has applied the commit.
 
-        A version id is stored at most once. After a failure or a cancellation before the commit nothing is listed, and
-        chunks that were sent need not be sent again. FileChanged: the stream has another size than announced.
-        VersionChanged: `expects` does not hold. NotEnoughCopies, NoMajority, OutcomeUnknown, Refused.
+        A version id is committed at most once. If the upload fails or is cancelled before the commit, no version
+        becomes visible, and a retry does not have to resend the chunks that arrived.
+
+        Raises:
+
+        - FileChanged if the stream does not have the announced size.
+        - VersionChanged if the key's current version is not `request.expects`.
+        - NotEnoughCopies if a chunk cannot reach its write quorum.
+        - NoMajority if no majority of the voters is reachable.
+        - OutcomeUnknown if the commit was proposed but may or may not have been applied.
+        - Refused if the catalog rejects the commit for another reason.
         """
         epoch = self.epoch
         chunk_bytes = self.cut(request.size)
@@ -354,18 +422,19 @@ class FileWriter:
         return stored
 
     def cut(self, size: int) -> int:
-        """The size of the chunks of a new file of `size` bytes; -1: unknown.
+        """Return the chunk size for a new file of `size` bytes (-1 if unknown).
 
-        If the largest possible chunk can hold it, a second one would only cost more. Whoever sets smaller chunks than
-        usual wants them.
+        A file that fits into a chunk of the maximum size is not split, because a second chunk would only add overhead.
+        This does not apply if the configured chunk size is below the default: the user then wants small chunks.
         """
         chunk_bytes = self.chunk_bytes()
         return CHUNK_BYTES_MAX if CHUNK_BYTES_DEFAULT <= chunk_bytes < size <= CHUNK_BYTES_MAX else chunk_bytes
 
     def may_inline(self, request: StoreRequest, length: int) -> bool:
-        """Whether the log alone makes enough copies. Otherwise a small file is stored as a chunk.
+        """Return whether a small file of `length` bytes may be stored inline in the log instead of as a chunk.
 
-        An empty file has no chunks. NotEnoughCopies: there are too few nodes.
+        That is the case if the log keeps at least `request.min_copies` copies of an entry. An empty file has no chunks
+        and is always inline, but raises NotEnoughCopies if fewer than `request.min_copies` nodes are reachable.
         """
         if request.min_copies <= self.log_copies:
             return True
@@ -389,17 +458,17 @@ class FileWriter:
         outcome = await (self.claim(command, upload.renew_last) if upload else self.decide(command))
         return self.stored(request, head, outcome, upload.sent if upload else Sent())
 
-    def stored(self, request: StoreRequest, head: Head, outcome: Outcome, sent: Sent) -> FileStored:
-        """The answer for a committed version. Without chunks, the log has its content."""
+    def stored(self, request: StoreRequest, head: Head, outcome: Outcome, stats: Sent) -> FileStored:
+        """Build the response for a committed upload. For an inline file, it reports the log's number of copies."""
         return FileStored(
             key=request.key,
             version=outcome.version,
             size=head.size,
             hash=head.content_hash.hex(),
-            chunks=sent.chunks,
-            new_chunks=sent.new_chunks,
-            sent_bytes=sent.sent_bytes if sent.chunks else head.size,
-            copies=sent.copies if sent.chunks else self.log_copies,
+            chunks=stats.chunks,
+            new_chunks=stats.new_chunks,
+            sent_bytes=stats.sent_bytes if stats.chunks else head.size,
+            copies=stats.copies if stats.chunks else self.log_copies,
         )
 
     def commit_of(
@@ -423,17 +492,24 @@ class FileWriter:
         )
 
     async def decide(self, command: AnyCommand) -> Outcome:
-        """Commit `command`. Refused: applying it failed. VersionChanged: another version is current."""
+        """Propose `command` to the log, wait until it is applied, and return its outcome.
+
+        Raises Refused if the catalog rejects it, or its subclass VersionChanged if the key has another version than
+        expected.
+        """
         outcome = await self.consensus.propose(command)
         if outcome.reason:
             raise refusal(outcome)
         return outcome
 
-    async def claim(self, command: Claim, renew: Callable[[], Awaitable[int]]) -> Outcome:
-        """Commit a command that relies on the answers of holders.
+    async def claim(self, command: Claim, recount: Callable[[], Awaitable[int]]) -> Outcome:
+        """Commit a command that references chunks whose copies were counted as of the log index `command.as_of`.
 
-        If chunks were condemned meanwhile, it is repeated a few times with a new `as_of` from `renew`. After Refused,
-        ChunksCondemned or an error of `renew`, it is not committed and never will be.
+        The catalog rejects the command if garbage collection has condemned one of the chunks since then. In that case,
+        `recount()` restores the write quorum and returns a new `as_of`, and the command is retried a few times.
+
+        If this raises Refused, ChunksCondemned or an error from `recount`, the command is not committed and never will
+        be.
         """
         for attempt in range(1, CLAIMS_MAX + 1):
             try:
@@ -442,7 +518,7 @@ class FileWriter:
                 try:
                     if attempt == CLAIMS_MAX:
                         raise
-                    command = msgspec.structs.replace(command, as_of=await renew())
+                    command = msgspec.structs.replace(command, as_of=await recount())
                 except DfsError as error:
                     if isinstance(command, Commit | KeepSnapshot) and (outcome := await self._settle(command, error)):
                         return outcome
@@ -450,9 +526,10 @@ class FileWriter:
         raise AssertionError("the last attempt returns or raises")
 
     async def _settle(self, commit: Commit | KeepSnapshot, error: DfsError) -> Outcome | None:
-        """Ensure that a refused commit is not applied later, since it may have been proposed twice.
+        """Make sure that a rejected commit cannot be applied later, since a duplicate of it may still be in flight.
 
-        Returns its outcome if it was applied after all. OutcomeUnknown: there is no majority.
+        Returns the commit's outcome if it was applied after all, and None otherwise. Raises OutcomeUnknown if this
+        cannot be decided, for example without a majority.
         """
         try:
             outcome = await self.consensus.propose(Settle(self.command_id(), commit.id))
@@ -461,15 +538,15 @@ class FileWriter:
         return None if outcome.reason else outcome
 
     def prevent(self, version_id: VersionId) -> None:
-        """Ensure in the background that a cancelled store is not committed later."""
-        self.finish_in_background(asyncio.create_task(self._prevent(version_id), name="prevent"))
+        """Make sure, in the background, that the cancelled upload `version_id` is not committed later."""
+        self.finish_in_background(asyncio.create_task(self._prevent_commit(version_id), name="prevent"))
 
-    async def _prevent(self, version_id: VersionId) -> None:
+    async def _prevent_commit(self, version_id: VersionId) -> None:
         with contextlib.suppress(DfsError):
             await self.consensus.propose(Settle(self.command_id(), version_id.digest))
 
     def known(self, addresses: Collection[bytes]) -> set[bytes]:
-        """Which of these chunks are or were part of a file or of another store. Blocks."""
+        """Return those of `addresses` that a file or an upload references or recently referenced. Does blocking I/O."""
         return self._context.catalog.known_chunks(addresses)
 
     def discard(
@@ -477,64 +554,76 @@ class FileWriter:
         request: StoreRequest,
         chunks: Mapping[bytes, int],
         error: BaseException,
-        older: Collection[bytes] | None = None,
+        preexisting: Collection[bytes] | None = None,
     ) -> None:
-        """Delete what a failed store has sent, in the background.
+        """Delete, in the background, the chunks of an upload that failed with `error`.
 
-        `chunks`: those that the log does not refer to, with their sizes. `older`: those that were known before the log
-        referred to them; None: it refers to none.
+        `chunks` maps address to size for the chunks that the upload sent but did not reference in the log.
+        `preexisting` is None if the upload referenced no chunks. Otherwise its references are dropped and those chunks
+        are deleted too, except for the `preexisting` ones, which the catalog knew before the upload.
         """
-        if chunks or older is not None:
-            here = self.chunks.reachable()
-            is_whole = all(member.node in here for member in self.chunks.layout().storing())
-            is_full = isinstance(error, NotEnoughCopies) and is_whole
-            work = self._discard(request.version_id, chunks, older, at_once=is_full)
+        if chunks or preexisting is not None:
+            reachable = self.chunks.reachable()
+            all_reachable = all(member.node in reachable for member in self.chunks.layout().storing())
+            # If all nodes are reachable, a missed quorum probably means full disks, so the space is needed now.
+            out_of_space = isinstance(error, NotEnoughCopies) and all_reachable
+            work = self._discard(request.version_id, chunks, preexisting, at_once=out_of_space)
             self.finish_in_background(asyncio.create_task(work, name=_DISCARD))
 
     @property
     def is_discarding(self) -> bool:
-        """Whether chunks of a failed store are being deleted, or copies of them may still arrive."""
+        """Whether the cleanup after a failed upload is still deleting chunks, or waiting for copies that arrive
+        late.
+        """
         return any(task.get_name() == _DISCARD for task in self.background)
 
     async def _discard(
-        self, version_id: VersionId, chunks: Mapping[bytes, int], older: Collection[bytes] | None, *, at_once: bool
+        self,
+        version_id: VersionId,
+        chunks: Mapping[bytes, int],
+        preexisting: Collection[bytes] | None,
+        *,
+        at_once: bool,
     ) -> None:
         known = await asyncio.to_thread(self.known, list(chunks)) if chunks else set()
         unused = {address: size for address, size in chunks.items() if address not in known}
-        if older is not None:
+        if preexisting is not None:
             referred = await asyncio.to_thread(lambda: dict(self._context.catalog.chunks_of(version_id.digest)))
             await self._abandon(version_id)
-            unused |= {address: size for address, size in referred.items() if address not in older}
-        if unused and self._throw_away is not None:
-            await self._throw_away(unused, at_once=at_once)
+            unused |= {address: size for address, size in referred.items() if address not in preexisting}
+        if unused and self._discard_chunks is not None:
+            await self._discard_chunks(unused, at_once=at_once)
 
     def discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
-        """Delete, in the background, those of these chunks of uploads that nothing refers to any more."""
-        if chunks and self._throw_away is not None:
+        """Delete, in the background, those of `chunks` (address to size) that nothing references any more.
+
+        This skips the grace period of garbage collection, and is meant for the parts of multipart uploads.
+        """
+        if chunks and self._discard_chunks is not None:
             self.finish_in_background(asyncio.create_task(self._discard_unreferenced(chunks), name=_DISCARD))
 
     async def _discard_unreferenced(self, chunks: Mapping[bytes, int]) -> None:
         counts = await asyncio.to_thread(self._context.catalog.references, list(chunks))
         unused = {address: size for address, size in chunks.items() if not counts[address]}
-        if unused and self._throw_away is not None:
-            await self._throw_away(unused, at_once=False)
+        if unused and self._discard_chunks is not None:
+            await self._discard_chunks(unused, at_once=False)
 
     def abandon(self, version_id: VersionId) -> None:
-        """Delete the references of a failed store in the background."""
+        """Drop, in the background, the chunk references that the failed upload `version_id` recorded in the log."""
         self.finish_in_background(asyncio.create_task(self._abandon(version_id), name="abandon"))
 
     async def _abandon(self, version_id: VersionId) -> None:
         try:
             await self.decide(Abandon(self.command_id(), version_id.digest))
-        except DfsError as error:  # otherwise the upload expires
-            _log.info("upload %s stays open for now: %s", version_id, error)
+        except DfsError as error:  # harmless: the upload's references expire eventually
+            _log.info("could not abandon failed upload %s; it will expire later: %s", version_id, error)
 
     def command_id(self) -> bytes:
-        """A fresh id for a command."""
+        """Return a new random id for a log command."""
         return self._context.token(16)
 
     def seal_page(self, refs: Sequence[ChunkRef], number: int, request: StoreRequest, epoch: int) -> ManifestPage:
-        """The manifest page `number` with these chunks, as the catalog has it."""
+        """Build page `number` of the upload's manifest from `refs`, in the encrypted form that the catalog stores."""
         page = Page(epoch, tuple(refs))
         return ManifestPage(
             number=number,
@@ -545,7 +634,7 @@ class FileWriter:
         )
 
     def seal_part(self, plain: bytes, key: str, version_id: VersionId, part: int, epoch: int) -> bytes:
-        """Seal one part of a version's manifest."""
+        """Encrypt one part of a version's manifest. `part` is 0 for the head, and otherwise the page number."""
         return seal_manifest_part(
             plain,
             secrets=self._secrets(),
@@ -559,12 +648,18 @@ class FileWriter:
     def seal_chunk(
         self, buffer: bytearray | memoryview, length: int, epoch: int, into: memoryview | None = None
     ) -> Sealed:
-        """Pad and seal one chunk, as `seal`. Pure work for a thread."""
+        """Pad and encrypt the first `length` bytes of `buffer` as one chunk, writing the result to `into` if given.
+
+        Padding may overwrite the bytes of `buffer` after `length`. This is CPU-bound, so call it in a thread.
+        """
         cluster = self._context.cluster
         return seal(pad(buffer, length), secrets=self._secrets(), epoch=epoch, cluster_id=cluster, into=into)
 
     async def is_stored(self, contents: Sequence[memoryview]) -> bool:
-        """Whether the cluster has the first chunk of each of these files: then it probably has all of them."""
+        """Return whether the cluster probably has all of these file contents already.
+
+        Only the first chunk of each file is looked up in the catalog.
+        """
 
         def addresses() -> list[bytes]:
             first = [content[: self.cut(len(content))] for content in contents]
@@ -574,36 +669,37 @@ class FileWriter:
         return all(counts.values())
 
     def finish_in_background(self, task: asyncio.Task[None]) -> None:
-        """Let a send that its store no longer waits for finish in the background."""
+        """Keep `task` running after its upload has stopped waiting for it. `close` cancels it."""
         self.background.add(task)
         task.add_done_callback(self.background.discard)
 
     async def close(self) -> None:
-        """Stop what still goes on in the background; resync finds what it left out."""
+        """Cancel all background tasks. The resync worker later makes the copies that they did not finish."""
         for task in list(self.background):
             task.cancel()
         await asyncio.gather(*self.background, return_exceptions=True)
 
     @property
     def epoch(self) -> int:
-        """The secret epoch that new versions are sealed under."""
+        """The current secret epoch, whose keys encrypt new versions."""
         return self._secrets().current
 
     @property
     def log_copies(self) -> int:
-        """The minimum number of disks that have an entry after it is committed."""
+        """The minimum number of nodes that store a committed log entry: a majority of the voters."""
         return len(self.consensus.configuration.voters) // 2 + 1
 
     def needed(self, request: StoreRequest | None = None, copies: int = 0) -> int:
-        """How many durable copies each chunk of this store must have, if it wants `copies`; 0: the setting.
+        """Return the write quorum: the number of durable copies that each chunk needs before the commit.
 
-        Without a request: of a usual one.
+        This is `request.min_copies` if it is set, and otherwise the default quorum for a target of `copies` copies (0
+        means the cluster's setting).
         """
         return (request.min_copies if request is not None else 0) or self._durable_copies(copies)
 
 
 def refusal(outcome: Outcome) -> Refused:
-    """The error for a command that the log has refused."""
+    """Return the exception for a command that the catalog rejected with `outcome`."""
     if outcome.reason in CONDEMNED_REASONS:
         addresses = [address.hex() for address in split_addresses(outcome.addresses)]
         return ChunksCondemned(outcome.reason, outcome.text, addresses)

@@ -1,4 +1,4 @@
-"""Three nodes' chunk stores in memory, seen from the first; single nodes can be made to fail."""
+"""In-memory chunk stores of three nodes, accessed from the first node. Individual nodes can be made to fail."""
 
 import asyncio
 from collections.abc import AsyncGenerator, Coroutine, Iterable, Sequence
@@ -39,7 +39,7 @@ def node_id(number: int) -> NodeId:
 
 
 async def cancel(*tasks: asyncio.Task[Any]) -> None:
-    """End what goes on beside a test."""
+    """Cancel background tasks and wait for them to end."""
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)
@@ -53,7 +53,7 @@ async def settle() -> None:
 
 @asynccontextmanager
 async def beside(work: Coroutine[Any, Any, None]) -> AsyncGenerator[None]:
-    """This goes on meanwhile."""
+    """Run `work` in the background for the duration of the block."""
     task = asyncio.create_task(work)
     try:
         yield
@@ -62,7 +62,7 @@ async def beside(work: Coroutine[Any, Any, None]) -> AsyncGenerator[None]:
 
 
 class ToldVerdicts:
-    """A source of verdicts that says what the test tells it."""
+    """A source of deletion records that the test controls."""
 
     poll_s: float | None = None
 
@@ -107,11 +107,11 @@ def make_fence(store, kept=None, *, slowest=lambda: 0) -> tuple[Fence, ToldVerdi
 
 
 class Peers:
-    """What one node asks of the others' stores, and who fails how."""
+    """Fake peers that serve requests from the other nodes' chunk stores, with configurable failures."""
 
     def __init__(self, me, stores, down, failing):
         self.me, self.stores, self.down, self.failing = me, stores, down, failing
-        self.lost: set[NodeId] = set()  # of those that are down: a moment ago
+        self.lost: set[NodeId] = set()  # the down nodes that disconnected only a moment ago
         self.answering: dict[NodeId, bytes] = {}  # bytes a node hands out instead of its copy
         self.protocols: dict[NodeId, int] = {}  # of nodes of older releases
         self.distances: dict[NodeId, float] = {}
@@ -203,7 +203,7 @@ class Peers:
 
 
 class World(Peers):
-    """The stores, what was asked of them, and who fails how."""
+    """The nodes' chunk stores, a record of the requests they received, and the injected failures."""
 
     def __init__(self, nodes: int = 3, copies: int = 3) -> None:
         stores = {node_id(number): MemoryChunkStore() for number in range(1, nodes + 1)}

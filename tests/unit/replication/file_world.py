@@ -1,4 +1,4 @@
-"""Files over the chunk world, with a real catalog and a log of one voice that decides at once."""
+"""A file writer and reader on top of `chunk_world`, with a real catalog and a fake log that commits immediately."""
 
 import asyncio
 import os
@@ -27,7 +27,7 @@ CLUSTER = ClusterId(b"c" * 16)
 
 
 class OneVoiceLog:
-    """Applies what is proposed, at once; keeps the commands; can be made to fail."""
+    """A fake log that applies proposals immediately, records the commands, and can be made to fail."""
 
     def __init__(self, applier: Applier) -> None:
         self._applier = applier
@@ -56,7 +56,7 @@ class OneVoiceLog:
 
 
 class Files:
-    """A writer, a reader and what they stand on."""
+    """A writer, a reader and their dependencies."""
 
     def __init__(self, folder: Path, world: World | None = None, chunk_bytes: int = CHUNK_BYTES_MIN) -> None:
         self.world = world or World()
@@ -79,7 +79,7 @@ class Files:
             catalog=self.catalog,
             fetch_many=self.world.chunks.fetch_many,
         )
-        self.told: list[tuple[int, frozenset[NodeId], int]] = []  # the progress of stores
+        self.told: list[tuple[int, frozenset[NodeId], int]] = []  # the progress reports of uploads
         self.copier = FileCopier(reader=self.reader, writer=self.writer)
         self.remover = KeyRemover(self.context, self.writer)
 
@@ -93,12 +93,12 @@ class Files:
         return await self.upload(BytesSource(data), size, key=key, min_copies=min_copies)
 
     async def upload(self, source: ByteSource, size: int = -1, *, key: str = "key", **more: Any) -> FileStored:
-        """Store what `source` gives. `size`: as the client announces it, -1: it does not know."""
+        """Store the content of `source`. `size` is the size that the client announces, or -1 if unknown."""
         request = StoreRequest(key, VersionId(os.urandom(16)), size, 1, 0o644, **more)
         return await self.writer.store(request, source, lambda *moved: self.told.append(moved))
 
     async def settle(self) -> None:
-        """Wait for the copies that stores no longer wait for."""
+        """Wait for the copies that uploads leave to the background."""
         while self.writer.background:
             await asyncio.gather(*self.writer.background)
 
@@ -107,7 +107,7 @@ class Files:
         return b"".join([bytes(part) async for part in self.reader.stream(opened, start, end)])
 
     def condemn(self, *addresses: Address) -> int:
-        """Have the log condemn these chunks; the index of the verdict. No holder knows of it yet."""
+        """Condemn these chunks in the log and return the index of the deletion record. No holder has seen it yet."""
         named = sorted(addresses)
         command = Condemn(os.urandom(16), b"".join(each.digest for each in named), [1] * len(named))
         return self.log.apply(command).revision

@@ -1,4 +1,4 @@
-"""Storing and retrieving many files together: few messages, and for each file what holds for a single one."""
+"""Batch uploads and downloads: few messages, and the same guarantees for each file as on its own."""
 
 import asyncio
 import os
@@ -75,7 +75,7 @@ async def test_files_of_every_size_are_stored_with_one_message_to_each_holder(fi
     assert [len(store.chunks) for store in files.world.stores.values()] == [9, 9, 9]
 
     size = sum(map(len, wanted.values()))
-    assert [sum(moved[at] for moved in told) for at in (0, 2)] == [size, size], "safe, and everywhere"
+    assert [sum(moved[at] for moved in told) for at in (0, 2)] == [size, size], "durable, and fully replicated"
     copies = [node for _, holders, _ in told for node in holders]
     assert [copies.count(node) for node in files.world.stores] == [9, 9, 9]
 
@@ -126,7 +126,7 @@ async def test_with_too_few_holders_only_files_without_chunks_are_listed(files):
 
 
 def leave_room_for_small_chunks(files):
-    """On the disks of two nodes."""
+    """Limit the capacity of the two other nodes so that only small chunks fit."""
     for node in OTHERS:
         files.world.stores[node].set_capacity(60_000)
     files.world.protocols = dict.fromkeys(OTHERS, CHUNKS_TOGETHER - 1)
@@ -148,7 +148,7 @@ async def test_a_file_whose_chunks_are_sent_again_does_not_fail_with_the_error_o
 
 @pytest.mark.parametrize("gone", [[], [2], [1, 2, 3]])
 async def test_condemned_chunks_are_sent_again(files, gone):
-    """Even if no copy is left, since the group still has them."""
+    """This works even if no copy is left, since the batch still has the chunks in memory."""
     wanted = contents()
     Meddler(files, Commit, lambda: gone)
     stored(await store(files, wanted))
@@ -164,7 +164,7 @@ async def test_a_refused_file_does_not_keep_the_others_from_being_stored(files):
     assert await files.retrieve("t/10000") == b"old"
 
 
-async def test_without_a_majority_the_group_fails_and_releases_its_memory(files):
+async def test_without_a_majority_the_batch_fails_and_releases_its_memory(files):
     files.log.failure = NoMajority(["02"])
     with pytest.raises(NoMajority):
         await store(files, contents())
@@ -183,7 +183,7 @@ async def stored_elsewhere(files):
     ("release", "kinds", "count"),
     [(CHUNKS_TOGETHER, {StoreChunks, FetchChunks}, 4), (CHUNKS_TOGETHER - 1, {StoreChunk, FetchChunk}, 27)],
 )
-async def test_nodes_get_and_give_chunks_together_and_older_ones_one_by_one(files, release, kinds, count):
+async def test_chunks_are_transferred_in_batches_except_with_older_nodes(files, release, kinds, count):
     files.world.protocols = dict.fromkeys(OTHERS, release)
     wanted = await stored_elsewhere(files)
     assert await retrieve(files) == wanted
@@ -198,14 +198,14 @@ async def test_damaged_copies_are_replaced_by_others_and_reported(files):
     assert {node for node, _ in files.world.damaged} <= {node_id(2)}
 
 
-async def test_what_cannot_be_had_now_is_left_to_a_single_retrieve(files):
+async def test_unavailable_files_are_left_to_a_single_download(files):
     wanted = await stored_elsewhere(files)
     files.world.down = set(OTHERS)
     small = {key: data for key, data in wanted.items() if len(data) <= INLINE_BYTES_MAX}
     assert await retrieve(files) == dict.fromkeys(wanted) | small
 
 
-async def test_a_group_is_not_larger_than_the_client_wants(files):
+async def test_a_batch_does_not_exceed_the_requested_size(files):
     wanted = {f"{number}": os.urandom(10_000) for number in range(5)}
     await store(files, wanted)
     found = await retrieve(files, 35_000)
@@ -222,20 +222,20 @@ async def collect(collector, key, data, **changed):
     return await collector.store(request, BytesSource(data), lambda *_: None)
 
 
-async def test_single_stores_that_want_equally_many_copies_form_groups_whatever_their_size(files, collector):
+async def test_single_uploads_with_the_same_number_of_copies_are_batched_whatever_their_size(files, collector):
     wanted = {f"{number}": os.urandom(100 * number) for number in range(1, 61)}
     files.log.entries = 0
     stores = (collect(collector, key, data, min_copies=3 if int(key) % 2 else 2) for key, data in wanted.items())
     results = await asyncio.gather(*stores)
     assert [result.key for result in results] == list(wanted)
     assert [result.copies for result in results if int(result.key) % 2] == [3] * 30
-    assert files.log.entries == 20 + 4, "those in the log alone, two that began at once, and one group of each kind"
+    assert files.log.entries == 20 + 4, "the inline files, two that started immediately, and one batch of each kind"
     await files.settle()
-    assert len(files.world.messages) <= 4 * 2, "each group in one message to each of the others"
+    assert len(files.world.messages) <= 4 * 2, "each batch in one message to each of the others"
     assert await retrieve(files) == wanted
 
 
-async def test_each_of_the_collected_stores_has_its_own_result(files, collector):
+async def test_each_batched_upload_has_its_own_result(files, collector):
     data = os.urandom(9000)
     results = await asyncio.gather(
         *(collect(collector, "key", data, expects=0) for _ in range(3)),
@@ -246,7 +246,7 @@ async def test_each_of_the_collected_stores_has_its_own_result(files, collector)
     assert (await files.reader.find("other", 0, stale=False)).head.attributes == (("colour", "red"),)
 
 
-async def test_errors_that_concern_all_reach_every_collected_store(files, collector):
+async def test_an_error_of_the_whole_batch_reaches_every_upload(files, collector):
     files.world.down = set(OTHERS)
     stores = (collect(collector, f"{number}", os.urandom(5000)) for number in range(9))
     results = await asyncio.gather(*stores, return_exceptions=True)
@@ -255,8 +255,8 @@ async def test_errors_that_concern_all_reach_every_collected_store(files, collec
     await collect(collector, "key", b"x" * 5000)
 
 
-async def test_cancelled_stores_are_not_committed_later_and_do_not_disturb_the_others(files, collector):
-    """Their attributes are gone from then on, as those of an upload whose client has left."""
+async def test_cancelled_uploads_are_not_committed_later_and_do_not_disturb_the_others(files, collector):
+    """A cancelled upload's attributes are no longer available, as when its client has disconnected."""
     described = {key: (("colour", key),) for key in "abcd"}
 
     async def upload(key):
@@ -266,7 +266,7 @@ async def test_cancelled_stores_are_not_committed_later_and_do_not_disturb_the_o
             del described[key]
 
     files.world.slow = OTHERS
-    storing = [asyncio.create_task(upload(key)) for key in "abcd"]  # two begin at once, and two wait
+    storing = [asyncio.create_task(upload(key)) for key in "abcd"]  # two start immediately, and two wait
     await asyncio.sleep(0.01)
     for cancelled in (storing[0], storing[2]):
         await cancel(cancelled)
@@ -278,7 +278,7 @@ async def test_cancelled_stores_are_not_committed_later_and_do_not_disturb_the_o
     assert [version.key for version in files.catalog.list()] == ["b", "d"]
 
 
-async def test_a_store_whose_client_repeats_it_after_a_lost_link_succeeds(files, collector):
+async def test_an_upload_that_is_retried_after_a_lost_connection_succeeds(files, collector):
     data = os.urandom(5000)
     files.world.slow = OTHERS
     request = StoreRequest("key", VersionId(os.urandom(16)), len(data), 5, 0o600)

@@ -15,7 +15,7 @@ from .chunk_world import cancel, settle
 
 
 async def taking(budget, count):
-    """A task that has asked for `count` bytes; done at once if it has them."""
+    """Start a task that requests `count` bytes. It is already done if they were granted immediately."""
     task = asyncio.create_task(budget.take(count))
     await asyncio.sleep(0)
     return task
@@ -78,7 +78,7 @@ async def test_taking_without_waiting_succeeds_only_if_nothing_else_waits():
     assert budget.try_take(60)
     assert not budget.try_take(60)
     waiting = await taking(budget, 50)
-    assert not budget.try_take(10), "somebody came first"
+    assert not budget.try_take(10), "another request is waiting"
     budget.give_back(60)
     await waiting
     assert budget.try_take(50)
@@ -121,7 +121,7 @@ async def test_a_peer_gets_at_most_its_share():
     assert shares.used == 60
     held.pop(0).cancel()
     await settle()
-    assert shares.used == 60  # the next of the slow one's
+    assert shares.used == 60  # the slow peer's next request was granted
     await cancel(*held)
     assert shares.used == 0
 
@@ -168,7 +168,7 @@ class Bench:
         self.bandwidth = Bandwidth(self.clock, lambda: self.limit)
 
     async def seconds(self, work, step_s=0.25):
-        """How long `work` takes, as far as the clock tells."""
+        """Return how long `work` takes on the test's clock."""
         started = self.clock.now()
         task = asyncio.ensure_future(work)
         while True:

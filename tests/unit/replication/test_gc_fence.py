@@ -30,7 +30,7 @@ OF_TEA, OF_MILK = Address.of(TEA), Address.of(MILK)
 
 @pytest.fixture
 def holder():
-    """A store with its fence."""
+    """A chunk store with its GC fence."""
     store, kept = MemoryChunkStore(), KeptInMemory()
     fence, source = make_fence(store, kept)
     return SimpleNamespace(store=store, kept=kept, fence=fence, source=source)
@@ -128,7 +128,7 @@ async def test_the_fence_does_not_advance_if_it_cannot_be_saved(holder, monkeypa
     assert holder.fence.up_to == 0
 
 
-async def test_a_store_names_an_index_that_holders_have_already_reached():
+async def test_an_upload_uses_an_index_that_holders_have_already_reached():
     slowest = 5
     fence, source = make_fence(MemoryChunkStore(), slowest=lambda: slowest)
     source.condemn(5, OF_TEA)
@@ -141,7 +141,7 @@ async def test_a_store_names_an_index_that_holders_have_already_reached():
     assert await fence.as_of([OF_TEA]) == 8
 
 
-async def test_verdicts_from_another_source_continue_at_the_fence(holder):
+async def test_deletion_records_from_another_source_continue_at_the_fence(holder):
     holder.source.condemn(5, OF_TEA)
     await holder.fence.step()
     fence, other = make_fence(holder.store, holder.kept)  # as after a restart with a new catalog
@@ -174,7 +174,7 @@ TEA_ADDRESS, MILK_ADDRESS = b"t" * 32, b"m" * 32
 
 
 class Voters:
-    """What each of three voters says: the index of a verdict, and its chunks."""
+    """Fake voters, each of which responds with a deletion record: its index and its chunks."""
 
     def __init__(self, *says):
         self.says = {node_id(number): VerdictTold(*told) for number, told in enumerate(says, 1) if told}
@@ -199,7 +199,7 @@ NOTHING, TEA_GOES, MILK_GOES = (2, b""), (5, TEA_ADDRESS), (5, MILK_ADDRESS)
         ([None, None, TEA_GOES], None),
         ([NOTHING, NOTHING, (9, TEA_ADDRESS)], (2, ())),
         ([MILK_GOES, NOTHING, (9, TEA_ADDRESS)], (2, ())),
-        ([TEA_GOES, MILK_GOES, None], (2, ())),  # the third is a witness without verdicts; it may be this vault
+        ([TEA_GOES, MILK_GOES, None], (2, ())),  # the third is a witness, which has no records; it may be this vault
         ([TEA_GOES, None, None], None),
         ([TEA_GOES, (5, b"short"), (5, b"short")], None),
     ],
@@ -217,7 +217,7 @@ async def test_a_vault_that_knows_no_voters_waits():
     assert await source.condemned([Address(TEA_ADDRESS)]) == {}
 
 
-async def test_a_full_node_reads_verdicts_from_its_catalog(files):
+async def test_a_full_node_reads_deletion_records_from_its_catalog(files):
     index = files.condemn(Address(TEA_ADDRESS))
     has_caught_up = AsyncMock(return_value=False)
     source = OwnVerdicts(files.applier, files.catalog, has_caught_up)

@@ -1,4 +1,4 @@
-"""Inventory sums of a node, and the leader's reports of all nodes."""
+"""A node's inventory checksums, and the reports that the leader collects from all nodes."""
 
 import asyncio
 from unittest.mock import AsyncMock
@@ -28,7 +28,7 @@ NONCE = b"n" * 16
 
 
 class SlowStore(MemoryChunkStore):
-    """A store that takes a turn of the loop over everything, and on which changes can be held up."""
+    """A chunk store that yields to the event loop in every call, and whose changes can be paused."""
 
     def __init__(self):
         super().__init__()
@@ -50,7 +50,7 @@ class SlowStore(MemoryChunkStore):
 
 
 class Shelf:
-    """A store with its inventory, counted or not."""
+    """A chunk store with its inventory, which may or may not be counted yet."""
 
     def __init__(self):
         self.bare, self.inventory = SlowStore(), Inventory(NONCE)
@@ -63,7 +63,7 @@ class Shelf:
         return beside(self.inventory.run(self.bare, SystemClock()))
 
     def is_right(self):
-        """Every sum is the one of what is in the store."""
+        """Return whether every checksum matches the content of the chunk store."""
         digests: dict[int, list[bytes]] = {}
         for held in self.bare.chunks:
             digests.setdefault(held.bucket, []).append(held.digest)
@@ -83,14 +83,14 @@ def unpacked(packed):
 
 
 class TestInventoriedStore(ChunkStoreContract):
-    """The store behind an inventory keeps every promise of a store."""
+    """An `InventoriedStore` fulfils the whole chunk store contract."""
 
     @pytest.fixture
     def store(self):
         return InventoriedStore(MemoryChunkStore(), Inventory(NONCE))
 
 
-async def test_a_chunk_with_an_impossible_size_is_examined_at_once(shelf):
+async def test_a_chunk_with_an_impossible_size_is_examined_immediately(shelf):
     shelf.bare.chunks.update({**CHUNKS, ALL[3]: b"", ALL[250]: bytes(SEALED_BYTES_MAX + 1)})
     examined = asyncio.Queue[Address]()
     async with beside(shelf.inventory.run(shelf.bare, SystemClock(), examined.put)):
@@ -100,7 +100,7 @@ async def test_a_chunk_with_an_impossible_size_is_examined_at_once(shelf):
 async def test_every_change_updates_the_inventory(shelf):
     async with shelf.running():
         await shelf.counted()
-        await shelf.store.put_unsynced(ALL[299], CHUNKS[ALL[299]])  # this store syncs it at once
+        await shelf.store.put_unsynced(ALL[299], CHUNKS[ALL[299]])  # this backend flushes it immediately
         for address, data in CHUNKS.items():
             await shelf.store.put(address, data)
             await shelf.store.put(address, data)
@@ -116,7 +116,7 @@ async def test_every_change_updates_the_inventory(shelf):
         assert shelf.is_right()
 
 
-async def test_what_was_never_synced_is_not_counted_when_a_vault_deletes_it(tmp_path, monkeypatch):
+async def test_a_copy_that_was_never_flushed_is_not_counted_when_a_vault_deletes_it(tmp_path, monkeypatch):
     vault = HoldingStore(await open_store(tmp_path), HeldIndex(tmp_path / HELD_NAME), SystemClock())
     known = Inventory(NONCE)
     store = InventoriedStore(vault, known)
@@ -147,8 +147,8 @@ async def test_a_change_during_the_first_count_is_counted_once(shelf):
     assert shelf.is_right()
 
 
-async def test_a_bucket_can_be_reported_before_all_are_counted(shelf):
-    """An asker may compare what it hears of at once: the others it must not take for empty."""
+async def test_a_partition_can_be_reported_before_all_are_counted(shelf):
+    """The requester may compare reported partitions immediately, but must not treat the others as empty."""
     shelf.bare.chunks.update(CHUNKS)
     shelf.bare.broken = True
     async with shelf.running():
@@ -157,7 +157,7 @@ async def test_a_bucket_can_be_reported_before_all_are_counted(shelf):
     assert (known.counted, known.buckets) == (False, b"")
 
 
-async def test_a_bucket_is_counted_again_after_a_cancelled_change_and_when_a_requested_chunk_is_gone(shelf):
+async def test_a_partition_is_counted_again_after_a_cancelled_change_and_when_a_requested_chunk_is_gone(shelf):
     async with shelf.running():
         await shelf.counted()
         put = asyncio.create_task(shelf.store.put(ALL[0], CHUNKS[ALL[0]]))
@@ -171,7 +171,7 @@ async def test_a_bucket_is_counted_again_after_a_cancelled_change_and_when_a_req
         await until(shelf.is_right)
 
 
-async def test_all_buckets_are_recounted_periodically(shelf, monkeypatch):
+async def test_all_partitions_are_recounted_periodically(shelf, monkeypatch):
     monkeypatch.setattr(inventory, "TOUR_S", 0.0)
     async with shelf.running():
         await shelf.counted()
@@ -179,7 +179,7 @@ async def test_all_buckets_are_recounted_periodically(shelf, monkeypatch):
         await until(shelf.is_right)
 
 
-async def test_a_report_contains_only_changed_buckets(shelf):
+async def test_a_report_contains_only_changed_partitions(shelf):
     shelf.bare.chunks.update(CHUNKS)
     async with shelf.running():
         await shelf.counted()
@@ -198,7 +198,7 @@ async def test_a_report_contains_only_changed_buckets(shelf):
     assert shelf.is_right()
 
 
-async def test_the_last_counted_bucket_is_reported_even_if_it_is_empty(shelf):
+async def test_the_last_counted_partition_is_reported_even_if_it_is_empty(shelf):
     before = shelf.inventory.known(NONCE, 0).sequence
     async with shelf.running():
         await shelf.counted()
@@ -206,7 +206,7 @@ async def test_the_last_counted_bucket_is_reported_even_if_it_is_empty(shelf):
 
 
 @pytest.mark.parametrize(("start", "end"), [(2, 3), (0, 3), (0, BUCKET_COUNT)])  # one, fewer, more than hold something
-async def test_buckets_that_a_listing_found_empty_are_recounted(shelf, start, end):
+async def test_partitions_that_a_listing_found_empty_are_recounted(shelf, start, end):
     inside, behind = (Address(bytes([0, 0x10 * bucket]) + bytes(30)) for bucket in (2, 3))
     others = {Address(bytes([bucket, 0]) + bytes(30)): b"" for bucket in range(1, 9)}
     shelf.bare.chunks.update({inside: b"", behind: b"", **others})
@@ -231,7 +231,7 @@ def inventory_known(*sums, sequence=1, counted=True):
     return InventoryKnown(b"1", sequence, counted, b"".join(packed))
 
 
-def test_a_report_follows_changes_and_unreported_buckets_count_as_empty_once_all_are_counted():
+def test_a_report_follows_changes_and_unreported_partitions_count_as_empty_once_all_are_counted():
     report, three = Report(), sum_of(address.digest for address in REPORTED[:3])
     assert report.take(inventory_known((BUCKET, three), counted=False)) == [BUCKET]
     assert (report.knows(BUCKET), report.knows(7)) == (True, False)
@@ -253,7 +253,7 @@ async def world():
     return world
 
 
-async def test_only_changed_buckets_are_requested_unless_a_node_has_restarted(world):
+async def test_only_changed_partitions_are_requested_unless_a_node_has_restarted(world):
     reports = world.reports
     first = await reports.pull([ME, OTHER, DEAF])
     assert list(first) == [ME, OTHER], "silent nodes are omitted"
@@ -270,7 +270,7 @@ async def test_only_changed_buckets_are_requested_unless_a_node_has_restarted(wo
     assert reports.nonce_of(OTHER) != nonce != reports.nonce_of(DEAF) == b""
 
 
-async def test_a_bucket_is_listed_completely_for_any_page_size(world, monkeypatch):
+async def test_a_partition_is_listed_completely_for_any_page_size(world, monkeypatch):
     monkeypatch.setattr(inventory, "BUCKET_PAGE_MAX", 2)
     assert await world.reports.list_bucket(OTHER, BUCKET) == {address.digest: 10 for address in REPORTED}
     assert await world.reports.list_bucket(ME, BUCKET) == {}

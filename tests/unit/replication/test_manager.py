@@ -92,7 +92,7 @@ HOME, FAR = 0.0004, 0.04
 
 
 @pytest.mark.parametrize("nearest", [3, 2], ids=["near", "far, since the near one fails"])
-async def test_only_the_nearest_holder_that_works_gets_a_chunk_and_passes_it_on_to_far_ones(world, nearest):
+async def test_only_the_nearest_holder_that_works_gets_a_chunk_and_forwards_it_to_distant_ones(world, nearest):
     world.distances = {node_id(2): FAR, node_id(3): HOME}
     world.failing = {} if nearest == 3 else {node_id(3): StoreFull("no room")}
     assert (await spread(world)).holders == {world.me, node_id(nearest)}
@@ -101,14 +101,14 @@ async def test_only_the_nearest_holder_that_works_gets_a_chunk_and_passes_it_on_
 
 
 @pytest.mark.parametrize(("needed", "release", "missed"), [(1, 6, {2, 3}), (2, 5, {2}), (3, 6, set())])
-async def test_copies_that_no_other_node_passes_on_are_made_later(world, needed, release, missed):
+async def test_copies_that_no_other_node_forwards_are_made_later(world, needed, release, missed):
     world.distances = {node_id(2): 2 * FAR, node_id(3): FAR}
     world.protocols = {node_id(3): release}
     assert len((await spread(world, needed)).holders) == needed
     assert {node for _, node in world.missed} == set(map(node_id, missed))
 
 
-async def test_a_full_disk_here_gets_its_copy_later(world):
+async def test_a_full_local_disk_gets_its_copy_later(world):
     world.distances = {node_id(2): FAR, node_id(3): FAR}
     world.stores[world.me].set_capacity(0)
     assert (await spread(world)).holders == {node_id(2), node_id(3)}
@@ -132,7 +132,9 @@ async def test_a_chunk_is_read_from_the_nearest_holder_and_the_missing_copy_is_q
     assert [node for node, _ in elsewhere.messages] == [node_id(3), node_id(2)]
 
 
-async def test_a_slow_line_is_used_only_if_a_machine_nearby_takes_long_and_then_for_a_while(elsewhere, monkeypatch):
+async def test_a_distant_holder_is_read_only_if_a_near_one_is_slow_and_is_then_preferred_for_a_while(
+    elsewhere, monkeypatch
+):
     elsewhere.distances = {node_id(2): HOME, node_id(3): FAR}
     elsewhere.slow = {node_id(2)}
     monkeypatch.setattr(holders_module, "NEAR_PATIENCE_S", 0.01)  # with a busy machine, if another one is near
@@ -153,7 +155,7 @@ async def spread_at_leisure(world):
     return await tea.enough
 
 
-async def test_only_the_needed_copies_are_synced_at_once_and_a_late_one_counts_after_that(world, monkeypatch):
+async def test_only_the_write_quorum_is_flushed_immediately_and_a_deferred_copy_counts_once_flushed(world, monkeypatch):
     monkeypatch.setattr(late_module, "QUIET_S", 0.001)
     placed = await spread_at_leisure(world)
     (late,) = placed.late
@@ -169,7 +171,7 @@ async def test_only_the_needed_copies_are_synced_at_once_and_a_late_one_counts_a
 
 
 @pytest.mark.parametrize("how", ["forgot it", "is down", "was not asked before the node ends"])
-async def test_a_lost_late_copy_is_queued_for_repair(world, monkeypatch, how):
+async def test_a_lost_deferred_copy_is_queued_for_repair(world, monkeypatch, how):
     placed = await spread_at_leisure(world)
     (late,) = placed.late
     if how == "was not asked before the node ends":
@@ -185,7 +187,7 @@ async def test_a_lost_late_copy_is_queued_for_repair(world, monkeypatch, how):
 
 
 @pytest.mark.parametrize("fails", [True, False], ids=["fails", "is slow"])
-async def test_a_late_copy_is_synced_at_once_when_a_needed_holder(world, monkeypatch, fails):
+async def test_a_deferred_copy_is_flushed_immediately_when_a_needed_holder(world, monkeypatch, fails):
     monkeypatch.setattr(holders_module, "SETTLE_AFTER_S", 0.001)
     first = next(node for node in ranked(ADDRESS.digest, world.layout) if node != world.me)
     world.failing, world.slow = ({first: StoreFull("no room")}, set()) if fails else ({}, {first})
@@ -204,7 +206,7 @@ def impatient(monkeypatch):
 
 
 @pytest.mark.parametrize("noticed", [True, False])
-async def test_a_store_waits_for_a_holder_that_was_just_disconnected(world, noticed):
+async def test_an_upload_waits_for_a_holder_that_was_just_disconnected(world, noticed):
     """As when this node was stopped for a minute: all its links are gone, and come back in a second."""
     others = {node_id(2), node_id(3)}
     world.lost = set(others)
@@ -253,7 +255,7 @@ async def test_a_damaged_copy_is_never_returned_and_its_holder_is_informed(elsew
 
 
 async def test_a_chunk_is_lost_only_if_every_node_was_asked(world):
-    """Its holders look again, but get no task: each attempt would owe it to all of them, and so on for ever."""
+    """Its holders check again, but no repair is queued: each failed repair would queue another one, forever."""
     with pytest.raises(ChunkNotFound):
         await world.chunks.fetch(ADDRESS)
     await settle()
@@ -280,15 +282,15 @@ async def test_a_misplaced_copy_is_found():
 @pytest.mark.parametrize("failure", [StoreError("no disk"), RemoteProtocolError("nonsense"), NotAllowed("who is it?")])
 async def test_a_node_that_cannot_answer_is_skipped(world, failure):
     await spread(world)
-    for good in world.stores:
-        world.failing = {node: failure for node in world.stores if node not in (good, world.me)}
-        if good != world.me:
+    for working in world.stores:
+        world.failing = {node: failure for node in world.stores if node not in (working, world.me)}
+        if working != world.me:
             await world.stores[world.me].delete(ADDRESS)
         assert await world.chunks.fetch(ADDRESS) == TEA
-        assert set(await world.chunks.held_by([ADDRESS], world.stores, 0)) == {good, world.me}
+        assert set(await world.chunks.held_by([ADDRESS], world.stores, 0)) == {working, world.me}
 
 
-async def test_a_chunk_can_be_read_from_others_if_the_own_disk_fails(world, monkeypatch):
+async def test_a_chunk_can_be_read_from_others_if_the_local_disk_fails(world, monkeypatch):
     await spread(world)
     monkeypatch.setattr(world.stores[world.me], "get", AsyncMock(side_effect=StoreError("the disk cannot be read")))
     assert await world.chunks.fetch(ADDRESS) == TEA
@@ -313,7 +315,7 @@ async def test_a_holder_that_cannot_check_its_copy_causes_no_error(elsewhere, mo
 
 @pytest.fixture
 async def store(tmp_path):
-    store = await FileChunkStore.open(tmp_path, packed_bytes=-1)  # copies in packs are synced at once
+    store = await FileChunkStore.open(tmp_path, packed_bytes=-1)  # copies in packs are flushed immediately
     yield store
     await store.close()
 
@@ -325,7 +327,7 @@ async def holder(store):
     await holder.close()
 
 
-async def test_a_late_copy_is_acknowledged_first_and_synced_on_request(store, holder):
+async def test_a_deferred_copy_is_acknowledged_first_and_flushed_on_request(store, holder):
     assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
     assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=True, durable=False)
     assert await store.which([TEA_ADDRESS]) == [False]
@@ -334,14 +336,14 @@ async def test_a_late_copy_is_acknowledged_first_and_synced_on_request(store, ho
     assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=True, durable=True)
 
 
-async def test_a_late_copy_is_synced_without_a_request_too(store, holder, monkeypatch):
+async def test_a_deferred_copy_is_flushed_without_a_request_too(store, holder, monkeypatch):
     monkeypatch.setattr(late_module, "UNSYNCED_S", 0.01)
     await holder.take(TEA_ADDRESS, b"tea")
     while await store.which([TEA_ADDRESS]) == [False]:
         await asyncio.sleep(0.001)
 
 
-async def test_a_late_copy_whose_sender_was_cut_off_counts_only_once_it_is_synced(store, holder):
+async def test_a_deferred_copy_whose_sender_was_cut_off_counts_only_once_it_is_flushed(store, holder):
     cut_off = asyncio.create_task(holder.take(TEA_ADDRESS, b"tea"))
     await asyncio.sleep(0)
     cut_off.cancel()
@@ -353,7 +355,7 @@ async def test_a_late_copy_whose_sender_was_cut_off_counts_only_once_it_is_synce
     assert await store.which([TEA_ADDRESS]) == [True]
 
 
-async def test_a_late_copy_that_comes_while_the_node_stops_leaves_nothing_running(holder):
+async def test_a_deferred_copy_that_arrives_while_the_node_stops_leaves_nothing_running(holder):
     await holder.close()
     assert await holder.take(TEA_ADDRESS, b"tea") == Stored(had=False, durable=False)
     assert "sync-late" not in {task.get_name() for task in asyncio.all_tasks()}
@@ -370,7 +372,7 @@ CHUNK = CHUNK_BYTES_MIN
 
 
 class Meddler:
-    """Has all chunks condemned, and carried out on some nodes, just before the log takes a command of one kind."""
+    """Condemns all chunks, and deletes them on some nodes, just before a command of type `kind` is proposed."""
 
     def __init__(self, files, kind, gone_from, times=1):
         self.files, self.kind, self.gone_from, self.times = files, kind, gone_from, times
@@ -402,7 +404,7 @@ async def test_condemned_chunks_with_a_remaining_copy_are_sent_again(files):
 
 
 @pytest.mark.parametrize("rotten", [False, True])
-async def test_a_store_fails_if_no_good_copy_of_a_condemned_chunk_is_left(files, rotten):
+async def test_an_upload_fails_if_no_good_copy_of_a_condemned_chunk_is_left(files, rotten):
     data = os.urandom(3 * CHUNK)
     last = files.world.stores[node_id(3)].chunks
 
@@ -416,7 +418,7 @@ async def test_a_store_fails_if_no_good_copy_of_a_condemned_chunk_is_left(files,
         await files.store("key", data)
     assert len(caught.value.addresses) == 1
     (commit,) = (command for command in files.log.commands if isinstance(command, Commit))
-    assert (await files.log.propose(commit)).reason == "void", "however often it is handed over"
+    assert (await files.log.propose(commit)).reason == "void", "however often it is proposed"
     assert files.catalog.list() == []
     await files.store("key", data)
     assert await files.retrieve("key") == data
@@ -439,7 +441,7 @@ async def test_a_chunk_condemned_again_and_again_ends_in_a_clear_failure(files):
     assert files.catalog.list() == []
 
 
-async def test_a_refused_store_that_cannot_be_settled_has_an_unknown_outcome(files):
+async def test_a_refused_upload_that_cannot_be_settled_has_an_unknown_outcome(files):
     meddler = Meddler(files, Commit, lambda: [1, 2, 3])
 
     async def then_silent(command):

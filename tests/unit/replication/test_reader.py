@@ -36,7 +36,7 @@ async def test_every_range_returns_exactly_its_bytes_and_reads_only_the_chunks_i
 
 
 @pytest.mark.parametrize("kept", [2, 100])
-async def test_each_version_is_itself_however_often_and_in_whatever_order_they_are_read(files, monkeypatch, kept):
+async def test_the_head_cache_never_returns_another_version(files, monkeypatch, kept):
     monkeypatch.setattr(retrieving, "HEADS_KEPT", kept)
     for content in (b"one", b"two", b"three"):
         await files.store("k", content)
@@ -128,7 +128,7 @@ async def test_pages_of_any_size_join_to_the_same_list(several_files, limit):
     assert [item.key for item in listed(several_files, short, limit)] == ["a", "b", "c", "d"]
 
 
-async def test_an_answer_checks_a_limited_number_of_versions_and_can_be_continued(several_files, monkeypatch):
+async def test_a_response_checks_a_limited_number_of_versions_and_can_be_continued(several_files, monkeypatch):
     monkeypatch.setattr(short_module, "LOOK_VERSIONS", 2)
     short = dict.fromkeys(addresses(several_files, "d"), 1)
     page = short_versions(several_files.catalog, short, wanted=3, key="", version=0, limit=10)

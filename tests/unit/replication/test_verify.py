@@ -1,4 +1,4 @@
-"""Copies that their holders read again."""
+"""Verifying copies by having their holders read them back from disk."""
 
 import asyncio
 
@@ -100,7 +100,7 @@ async def test_tasks_on_one_address_run_one_after_the_other():
     assert order.index("c begins") < order.index("a ends")
 
 
-async def test_a_copy_that_a_power_cut_would_undo_is_synced_before_it_counts(bench, tmp_path):
+async def test_a_copy_that_a_power_cut_would_undo_is_flushed_before_it_counts(bench, tmp_path):
     store = await FileChunkStore.open(tmp_path, packed_bytes=-1)
     await store.put_unsynced(ADDRESSES[0], CHUNKS[0])
     assert await reread(store, ADDRESSES[0], bench.here.damaged_here) == ChunkChecked(held=True, damaged=False)

@@ -38,7 +38,7 @@ async def test_a_stored_file_can_be_retrieved(files, size, announced):
     ("setting", "size", "chunks"),
     [(4 * MIB, 4 * MIB + 1, 1), (4 * MIB, 8 * MIB, 1), (4 * MIB, 8 * MIB + 1, 3), (2 * MIB, 4 * MIB, 2)],
 )
-async def test_a_file_that_one_chunk_can_hold_is_cut_only_by_a_smaller_setting(files, setting, size, chunks):
+async def test_a_file_that_one_chunk_can_hold_is_split_only_by_a_smaller_setting(files, setting, size, chunks):
     files.writer.chunk_bytes = lambda: setting
     data = os.urandom(size)
     stored = await files.store("key", data)
@@ -74,7 +74,7 @@ async def test_an_upload_that_fails_after_its_first_page_is_abandoned(files):
     assert files.catalog.uploads() == []
 
 
-async def test_a_failed_store_leaves_no_unhandled_exception(files):
+async def test_a_failed_upload_leaves_no_unhandled_exception(files):
     lost = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: lost.append(context))
     with pytest.raises(DfsError):
@@ -113,8 +113,8 @@ async def test_bytes_in_flight_are_limited_when_holders_are_slow(files, monkeypa
     assert 0 < max(taken) <= SMALL.store
 
 
-async def test_concurrent_stores_that_fill_the_window_do_not_deadlock(files):
-    """Each held chunks that it had not sent, and waited for room for more: simulated seed 1236."""
+async def test_concurrent_uploads_that_fill_the_window_do_not_deadlock(files):
+    """Regression (simulation seed 1236): each upload held unsent chunks while it waited for more memory."""
     files.writer.window = Budget(4 * CHUNK_BYTES_MIN + 1024)
     contents = {f"file {number}": os.urandom(6 * CHUNK_BYTES_MIN) for number in range(4)}
     async with asyncio.timeout(30):
@@ -124,8 +124,8 @@ async def test_concurrent_stores_that_fill_the_window_do_not_deadlock(files):
     assert files.writer.window.used == 0
 
 
-async def test_memory_is_not_used_again_while_a_slow_holder_still_gets_it(files):
-    """The others are enough to acknowledge a file, and the next ones are stored meanwhile."""
+async def test_a_buffer_is_not_reused_while_it_is_being_sent_to_a_slow_holder(files):
+    """The other holders are a write quorum, so further files are stored while the slow one is still receiving."""
     files.world.slow = {node_id(3)}
     async with asyncio.timeout(20):
         for number in range(5):
@@ -135,7 +135,7 @@ async def test_memory_is_not_used_again_while_a_slow_holder_still_gets_it(files)
     assert len(files.world.stores[node_id(3)].chunks) == 10
 
 
-async def test_a_cancelled_store_releases_its_window_and_creates_no_key(files):
+async def test_a_cancelled_upload_releases_its_window_and_creates_no_key(files):
     files.world.slow = OTHERS
     storing = asyncio.create_task(files.store("key", os.urandom(20 * CHUNK)))
     await until(lambda: bool(files.world.messages))
@@ -158,7 +158,7 @@ async def test_equal_chunks_are_sent_once_and_not_again_with_another_file(files)
     assert await files.retrieve("b") == data
 
 
-async def test_a_repeated_store_sends_only_the_missing_chunks(files):
+async def test_a_repeated_upload_sends_only_the_missing_chunks(files):
     files.writer.windows = SMALL
     data = os.urandom(20 * CHUNK)
     with pytest.raises(FileChanged):
@@ -172,7 +172,7 @@ async def test_a_repeated_store_sends_only_the_missing_chunks(files):
 
 
 def copies_told(files):
-    """How many chunks each of the nodes got, as the progress of a store says."""
+    """Return how many chunks each node received, according to the upload's progress reports."""
     copies = [node for _, holders, _ in files.told for node in holders]
     return {copies.count(node_id(number)) for number in (1, 2, 3)}
 
@@ -187,7 +187,7 @@ async def test_bytes_count_as_fully_copied_after_the_last_copy(files, windows):
     assert copies_told(files) == {4}
 
 
-async def test_late_copies_count_once_they_are_synced(files, monkeypatch):
+async def test_deferred_copies_count_once_they_are_flushed(files, monkeypatch):
     monkeypatch.setattr(deferred_fsync, "QUIET_S", 0.3)  # until the disks count as free
     files.writer.windows = Windows(hurried=CHUNK)
     stored = await files.store("key", os.urandom(4 * CHUNK))
@@ -200,7 +200,7 @@ async def test_late_copies_count_once_they_are_synced(files, monkeypatch):
     assert not any(files.world.unsynced.values())
 
 
-async def test_bytes_do_not_count_as_fully_copied_while_a_node_is_away(files):
+async def test_bytes_do_not_count_as_fully_copied_while_a_node_is_unreachable(files):
     files.world.down = {node_id(3)}
     await files.store("key", os.urandom(CHUNK))
     await files.settle()
@@ -222,7 +222,7 @@ async def test_full_pages_are_proposed_early_and_the_last_one_with_the_commit(fi
     assert sum(len(page.addresses) for page in pages) == chunks * 32
 
 
-async def test_too_few_copies_fail_the_store_before_the_stream_ends(files):
+async def test_too_few_copies_fail_the_upload_before_the_stream_ends(files):
     files.world.down = set(OTHERS)
 
     class Endless:
@@ -238,7 +238,7 @@ async def test_too_few_copies_fail_the_store_before_the_stream_ends(files):
 
 
 @pytest.mark.usefixtures("small_pages")
-async def test_a_refused_page_fails_the_store(files):
+async def test_a_refused_page_fails_the_upload(files):
     files.log.failure = Refused("condemned", "a chunk was condemned meanwhile")
     with pytest.raises(Refused):
         await files.store("key", b"x" * ((PAGE + 2) * CHUNK))
