@@ -1,1 +1,1 @@
-"""Gateways for S3 and their access keys."""
+"""The Gateways view: S3 gateways and their access keys."""

@@ -1,4 +1,4 @@
-"""Access keys and operators, which nodes tell only when they are asked."""
+"""Poll for access keys and operators, which are not part of the nodes' regular reports."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ AGAIN_S = 5.0
 
 
 class Access(Controller):
-    """Asks while they are on screen."""
+    """Polls the list of access keys or of operators while the view that shows it is open."""
 
     def prepare(self) -> None:
         self._due_at: dict[str, float] = {}  # by view
 
     def ask_when_due(self) -> None:
-        """Ask for the access keys, or the operators, while they are on screen and old."""
+        """Reload the current view's access keys or operators if they were last requested `POLL_S` or more ago."""
         view = self.app.view_name
-        ask = {"gateways": list_access, "nodes": list_operators}.get(view)
-        if self.app.is_drawn and ask is not None and self.bridge.now() >= self._due_at.get(view, 0.0):
+        fetch = {"gateways": list_access, "nodes": list_operators}.get(view)
+        if self.app.is_drawn and fetch is not None and self.bridge.now() >= self._due_at.get(view, 0.0):
             self._due_at[view] = self.bridge.now() + AGAIN_S
-            self.run(ask(self.bridge), "access", "access", exclusive=True)
+            self.run(fetch(self.bridge), "access", "access", exclusive=True)
 
 
 async def list_access(bridge: Bridge) -> None:
-    """Ask for the access keys. The answer is an event."""
+    """Fetch the access keys, and post them or the error message as an `AccessListed` event."""
     found = await bridge.answer(bridge.source.ask(lambda client: client.list_access()))
     bridge.receive(AccessListed(found if isinstance(found, str) else tuple(found)))

@@ -1,4 +1,4 @@
-"""b Gateways: where programs that speak S3 connect, and their access keys."""
+"""The Gateways view (shortcut `b`): the addresses of the S3 gateways, and the access keys for them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Gateway(msgspec.Struct, frozen=True):
-    """A gateway beside a node. `node` is the id of the node's row in Nodes."""
+    """An S3 gateway and the node that it uses. `node` is that node's row id in the Nodes view, and `name` its name."""
 
     address: str
     node: str
@@ -33,22 +33,22 @@ class Gateway(msgspec.Struct, frozen=True):
 
 
 def gateways(view: ClusterView) -> list[Gateway]:
-    """All gateways that nodes report, by node."""
+    """Return all S3 gateways that the nodes report, in the order of the node table."""
     return [Gateway(address, row.id, row.name) for row in node_rows(view) for address in row.gateways]
 
 
-GATEWAY_COLUMNS = (Column("address", "ADDRESS", 24, flex=1), Column("node", "BESIDE", 12), Column("kind", "SPEAKS", 8))
+GATEWAY_COLUMNS = (Column("address", "ADDRESS", 24, flex=1), Column("node", "NODE", 12), Column("kind", "PROTOCOL", 8))
 ACCESS_COLUMNS = (
     Column("name", "NAME", 12, flex=1),
     Column("id", "ACCESS KEY ID", 20),
-    Column("rights", "RIGHTS", 11),
+    Column("rights", "PERMISSIONS", 11),
     Column("bucket", "BUCKET", 12, flex=1),
     Column("created", "CREATED", 16, priority=1),
 )
 
 
 def gateway_cells(gateway: Gateway) -> Row:
-    """One row."""
+    """Return the cells of one row in the table of S3 gateways."""
     return {
         "address": cell(fmt.printable(gateway.address), "strong"),
         "node": cell(fmt.printable(gateway.name)),
@@ -57,7 +57,7 @@ def gateway_cells(gateway: Gateway) -> Row:
 
 
 def access_cells(key: AccessEntry) -> Row:
-    """One row."""
+    """Return the cells of one row in the table of access keys."""
     rights = cell("read") if key.read_only else cell("read, write", "accent")
     return {
         "name": cell(fmt.printable(key.name), "strong"),
@@ -69,24 +69,28 @@ def access_cells(key: AccessEntry) -> Row:
 
 
 def gateways_empty() -> list[Cell]:
-    """Shown if there is no gateway."""
+    """Return the placeholder text for when no S3 gateway is running."""
     return [
-        cell("No gateway runs.", "strong"),
-        cell("'dfs-core serve s3' beside a node lets rclone, restic and other programs for S3 use the files."),
+        cell("No S3 gateway is running.", "strong"),
+        cell("Run 'dfs-core serve s3' on a node's machine to serve rclone, restic and other S3 clients."),
     ]
 
 
 def access_empty(keys: tuple[AccessEntry, ...] | str | None) -> list[Cell]:
-    """Shown if there are no access keys. `keys`: a text says why they are not known, None: they were not listed yet."""
+    """Return the placeholder text for an empty table of access keys. `keys` is None while loading, or an error
+    message.
+    """
     if keys is None:
-        return [cell("Asking for the access keys ...", "dim")]
+        return [cell("Loading the access keys ...", "dim")]
     if isinstance(keys, str):
-        return [cell(f"The access keys are not known: {fmt.printable(keys)}", "warn")]
+        return [cell(f"Could not list the access keys: {fmt.printable(keys)}", "warn")]
     return [cell(f"There are no access keys. {MAKE_KEY()}.")]
 
 
 class GatewaysPane(Pane):
-    """Keys are shown without their secrets, which nodes do not tell."""
+    """The Gateways view: S3 gateways and access keys. Secrets are not shown, because nodes do not include them in the
+    list.
+    """
 
     view = "gateways"
 
@@ -95,13 +99,13 @@ class GatewaysPane(Pane):
         self.keys = VirtualTable("access", ACCESS_COLUMNS, sorts="rows", noun="access key")
         self.boxes.append(self.keys)
 
-    def show(self, picture: ViewModel) -> None:
-        absent = why_empty(picture, "Gateways")
-        found = {gateway.id: gateway for gateway in gateways(picture.view)}
+    def show(self, view_model: ViewModel) -> None:
+        absent = why_empty(view_model, "Gateways")
+        found = {gateway.id: gateway for gateway in gateways(view_model.view)}
         self.nodes_by_row = {row: (gateway.node,) for row, gateway in found.items()}
-        self.table.set_title("Gateways", "for programs that speak S3")
+        self.table.set_title("Gateways", "for S3 clients")
         self.table.set_rows(list(found), lambda row: gateway_cells(found[row]), empty=absent or gateways_empty())
-        listed = picture.view.access
+        listed = view_model.view.access
         keys = {key.access_key_id: key for key in listed} if isinstance(listed, tuple) else {}
         self.keys.set_title("Access keys", fmt.plural(len(keys), "key") if keys else "")
         self.keys.set_rows(

@@ -1,1 +1,1 @@
-"""The log, the timeline, and what was done here."""
+"""The Logs, Timeline and Activity views: events from the nodes, incidents, and the user's actions."""

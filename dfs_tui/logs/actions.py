@@ -1,4 +1,4 @@
-"""Actions on the log."""
+"""Actions of the Logs view: filter the log, change its display, and save it to a file."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ from dfs_tui.widgets.text_dialog import TextDialog
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-_TIMES = {"clock": "the time of day", "exact": "date and time", "ago": "how long ago", "none": "no times"}
+_TIMES = {"clock": "the time of day", "exact": "date and time", "ago": "the age of each line", "none": "no times"}
 
 
 class Logs(Controller):
-    """What the log shows, and writing it to a file."""
+    """The controller of the Logs view."""
 
     @property
     def pane(self) -> LogsPane:
         return self.app.main(LogsPane, "#logs")
 
     def show_log_of(self, row: str) -> None:
-        """Show the log at the time of this row of the timeline."""
-        moment = next((moment for _, moment in self.bridge.timeline.rows() if moment.id == row), None)
-        if moment is not None:
+        """Open the Logs view at the time of the incident step in the timeline row `row`."""
+        step = next((step for _, step in self.bridge.timeline.rows() if step.id == row), None)
+        if step is not None:
             self.app.enter("logs")
             self.pane.follow(on=False)
-            self.pane.table.select(self.bridge.log.line_at(moment.wall_s))
+            self.pane.table.select(self.bridge.log.line_at(step.wall_s))
             self.app.draw()
 
     def do_level(self) -> None:
@@ -61,8 +61,8 @@ class Logs(Controller):
 
     def do_window(self) -> None:
         items = [
-            Item(key, key, words.capitalize(), "and nothing older" if seconds else "")
-            for key, seconds, words in WINDOWS
+            Item(key, key, label.capitalize(), "and nothing older" if seconds else "")
+            for key, seconds, label in WINDOWS
         ]
         shown = next((key for key, seconds, _ in WINDOWS if seconds == self.bridge.log.window_s), "0")
         self.ask(MenuDialog("How far back?", items, self.glyphs, chosen=shown), self._after_window)
@@ -107,28 +107,28 @@ class Logs(Controller):
     def do_save_log(self) -> None:
         log = self.bridge.log
         if not log.visible:
-            self.say("There is no line to write.")
+            self.say("There are no lines to save.")
         elif self.app.is_web:
             self.app.deliver_text(io.StringIO(log.text), save_filename=log_name(self.bridge.wall()))
         else:
-            text = log.text  # new lines may arrive while the path is typed
-            place, name = self.app.transfers.downloads, log_name(self.bridge.wall())
-            dialog = ask_file(len(log.visible), place, name, local_fs.list_folder, self.glyphs)
-            self.ask(dialog, lambda place: self.run(save_log(self.bridge, place, text), "save"))
+            text = log.text  # captured now, because new lines may arrive while the user types the path
+            destination, name = self.app.transfers.downloads, log_name(self.bridge.wall())
+            dialog = ask_file(len(log.visible), destination, name, local_fs.list_folder, self.glyphs)
+            self.ask(dialog, lambda destination: self.run(save_log(self.bridge, destination, text), "save"))
 
 
 def log_name(wall_s: float) -> str:
-    """The name of the file in a folder. Such names sort by time."""
+    """Return the default file name for a log saved at `wall_s`. These names sort chronologically."""
     return f"dfs-log-{time.strftime('%Y%m%d-%H%M%S', time.localtime(wall_s))}.txt"
 
 
-async def save_log(bridge: Bridge, place: str, text: str) -> None:
-    """Write `text` to a folder or path, never over an existing file, and report the result."""
+async def save_log(bridge: Bridge, destination: str, text: str) -> None:
+    """Write `text` to the file or directory `destination` without overwriting any file, and report the result."""
     try:
-        wanted = await local_fs.target_for(place, log_name(bridge.wall()), IfExists.NUMBER)
+        wanted = await local_fs.target_for(destination, log_name(bridge.wall()), IfExists.NUMBER)
         path = await local_fs.write_file(wanted, text)
     except SourceError as error:
-        bridge.note(Level.ERROR, f"the log was not written: {error}")
+        bridge.note(Level.ERROR, f"could not save the log: {error}")
     else:
         shown = fmt.tilde(path)
         bridge.note(Level.INFO, f"Wrote {fmt.plural(text.count(chr(10)), 'line')} to {shown}")

@@ -1,4 +1,4 @@
-"""What this dashboard did, as commands with their results, and how to repeat them."""
+"""The activity list: the actions taken in this dashboard, each with its equivalent command and its result."""
 
 from __future__ import annotations
 
@@ -17,12 +17,15 @@ ENTRIES_MAX = 500
 
 
 class ActivityEntry(msgspec.Struct, frozen=True):
-    """One action of the user. `outcome` is empty while it runs; `progress`: how far it is then, if it takes long."""
+    """One action that the user took, with the equivalent command in `line`.
+
+    `outcome` is empty while the action is running. A long action reports its `progress` during that time.
+    """
 
     id: str
     wall_s: float
     line: str
-    again: str = ""  # as in ActivityBegun
+    again: str = ""  # how to repeat it; see ActivityBegun
     outcome: str = ""
     progress: str = ""
     failed: bool = False
@@ -30,7 +33,7 @@ class ActivityEntry(msgspec.Struct, frozen=True):
 
 
 class Activity:
-    """The last ENTRIES_MAX actions, newest first in `ids`."""
+    """The last `ENTRIES_MAX` actions taken in this dashboard. `ids` lists them newest first."""
 
     def __init__(self) -> None:
         self.entries: dict[str, ActivityEntry] = {}
@@ -41,19 +44,22 @@ class Activity:
 
     @property
     def progress(self) -> str:
-        """How far the newest long action is that runs."""
+        """The progress text of the newest running action that reports any, or an empty string."""
         running = (entry.progress for entry in reversed(self.entries.values()) if not entry.outcome)
         return next(filter(None, running), "")
 
     def add_result(self, line: str, text: str) -> list[ActivityEvent]:
-        """Add a later result to the last action with this command; nothing if it was not done here, or failed."""
+        """Return an event that appends `text` to the outcome of the latest action with the command `line`.
+
+        Returns an empty list if there is no such action, or if it failed or is still running.
+        """
         found = next((entry for entry in reversed(self.entries.values()) if entry.line == line), None)
         if found is None or found.failed or not found.outcome:
             return []
         return [ActivityEnded(found.id, f"{found.outcome.partition(';')[0]}; {text}")]
 
     def add(self, events: Iterable[ActivityEvent], wall_s: float) -> bool:
-        """Add events. True if anything has changed."""
+        """Apply activity events to the list. Returns True if there were any."""
         changed = False
         for event in events:
             changed = True
@@ -81,8 +87,8 @@ ACTIVITY_COLUMNS = (
 
 
 def activity_cells(entry: ActivityEntry, glyphs: Glyphs) -> Row:
-    """One row."""
-    outcome: Cell = cell(f"{glyphs.starting} {entry.progress or 'under way'}", "accent")
+    """Return the cells of one row of the Activity table."""
+    outcome: Cell = cell(f"{glyphs.starting} {entry.progress or 'running'}", "accent")
     if entry.outcome:
         tone: Tone = "bad" if entry.failed else "good"
         sign = glyphs.down if entry.failed else glyphs.done
@@ -91,9 +97,9 @@ def activity_cells(entry: ActivityEntry, glyphs: Glyphs) -> Row:
 
 
 def activity_empty() -> list[Cell]:
-    """Shown while the list is empty."""
+    """Return the placeholder text for an empty Activity table."""
     return [
-        cell("Nothing was done here yet.", ""),
+        cell("No actions yet.", ""),
         (),
         cell("Your actions are listed here as commands,", "dim"),
         cell("so that you can repeat them in a shell.", "dim"),
@@ -101,23 +107,24 @@ def activity_empty() -> list[Cell]:
 
 
 class CannotRepeat(Exception):
-    """The action cannot be repeated from here. The text says why, and what to do instead."""
+    """An action cannot be repeated from the dashboard. The message says why, and what to do instead."""
 
 
 def repeating_command(entry: ActivityEntry) -> str:
-    """The dashboard's command that repeats an action. CannotRepeat: there is none.
+    """Return the dashboard command that repeats an action. Raises CannotRepeat if it has none or is still running.
 
-    It does what the key does, with the same questions, in the cluster as it is now.
+    The command behaves like the action's key binding: it asks for the same confirmations, and applies to the cluster's
+    current state.
     """
     if not entry.outcome:
-        raise CannotRepeat("It is still running.")
+        raise CannotRepeat("This action is still running.")
     if not entry.again.startswith(":"):
-        raise CannotRepeat(entry.again or "There is no key for this; y copies the line.")
+        raise CannotRepeat(entry.again or "This cannot be repeated here; y copies the command.")
     return entry.again
 
 
 def record_lines(line: LogLine, width: int) -> list[Cell]:
-    """A log line in full: time, level, node, and the whole text."""
+    """Return the detail view of a log line: its time, level and node, and its full text wrapped to `width`."""
     about: list[Cell] = [
         (("when   ", "dim"), (fmt.exact_time(line.wall_s), "")),
         (("level  ", "dim"), (line.level, LEVEL_TONES[line.level])),
@@ -128,13 +135,13 @@ def record_lines(line: LogLine, width: int) -> list[Cell]:
 
 
 def activity_lines(entry: ActivityEntry, width: int) -> list[Cell]:
-    """An action in full."""
-    came = entry.outcome or "it is still running"
+    """Return the detail view of an action: its time, duration, command and outcome, wrapped to `width`."""
+    outcome = entry.outcome or "it is still running"
     return [
         (("when   ", "dim"), (fmt.exact_time(entry.wall_s), "")),
         (("took   ", "dim"), (fmt.duration(entry.took_s) if entry.outcome else "", "")),
         (),
         *(cell(text, "accent") for text in fmt.wrap(entry.line, width)),
         (),
-        *(cell(text, "bad" if entry.failed else "") for text in fmt.wrap(came, width)),
+        *(cell(text, "bad" if entry.failed else "") for text in fmt.wrap(outcome, width)),
     ]

@@ -1,4 +1,4 @@
-"""Rows of the log."""
+"""Render log lines as table rows, with optional wrapping."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ LEVEL_TONES: dict[Level, Tone] = {Level.INFO: "dim", Level.WARNING: "warn", Leve
 
 
 class LogLook(msgspec.Struct, frozen=True):
-    """How lines are shown."""
+    """The display options of the Logs view: the format of timestamps, and whether long lines are wrapped."""
 
     times: Times = "clock"
     wrapped: bool = False
@@ -47,9 +47,9 @@ class LogLook(msgspec.Struct, frozen=True):
 
 
 class LogRows:
-    """The rows of the visible lines. Wrapped lines are kept until the width changes.
+    """Maps the visible log lines to table rows. The wrapped text of each line is cached until the width changes.
 
-    The first row of a line has the line's number as its id. Each further row appends `+` and its own number.
+    The id of a line's first row is the line's id. Its continuation rows append `+1`, `+2` and so on.
     """
 
     def __init__(self) -> None:
@@ -58,7 +58,9 @@ class LogRows:
         self._width = 0
 
     def lay_out(self, lines: Mapping[str, LogLine], visible: Sequence[str], width: int) -> None:
-        """Compute rows for texts of `width` cells; 0: one clipped row for each line."""
+        """Compute the row ids for the `visible` lines wrapped to `width` cells. If `width` is 0, each line is one
+        row.
+        """
         if width != self._width or len(self._pieces) > 2 * len(lines):
             self._pieces.clear()
         self._width = width
@@ -71,17 +73,19 @@ class LogRows:
             ids += [f"{name}+{number}" for number in range(1, len(self._pieces_of(lines[name])))]
         self.ids = ids
 
-    def cells(self, line: LogLine, row: str, look: LogLook, wall_s: float, glyphs: Glyphs) -> Row:
-        """The cells of one row of `line`."""
-        if not look.wrapped or line.mark:
-            return log_cells(line, glyphs, look.times, wall_s)
-        _, further, number = row.partition("+")
+    def cells(self, line: LogLine, row: str, options: LogLook, wall_s: float, glyphs: Glyphs) -> Row:
+        """Return the cells of the row with id `row`, which is the first row of `line` or one of its continuation
+        rows.
+        """
+        if not options.wrapped or line.mark:
+            return log_cells(line, glyphs, options.times, wall_s)
+        _, continuation, number = row.partition("+")
         pieces = self._pieces_of(line)
-        piece = pieces[int(number)] if further and int(number) < len(pieces) else pieces[0]
+        piece = pieces[int(number)] if continuation and int(number) < len(pieces) else pieces[0]
         tone = _text_tone(line)
-        if further:
+        if continuation:
             return {"text": cell(piece, tone)}
-        return {**log_cells(line, glyphs, look.times, wall_s), "text": cell(piece, tone)}
+        return {**log_cells(line, glyphs, options.times, wall_s), "text": cell(piece, tone)}
 
     def _pieces_of(self, line: LogLine) -> list[str]:
         found = self._pieces.get(line.id)
@@ -92,18 +96,18 @@ class LogRows:
 
 
 def line_of(row: str) -> str:
-    """The number of the line that a row belongs to."""
+    """Return the id of the log line that the table row `row` belongs to."""
     return row.partition("+")[0]
 
 
 def fold(text: str, width: int) -> list[str]:
-    """Wrap `text` to `width` cells: between words if possible, else within a word."""
+    """Wrap `text` into lines of at most `width` cells, breaking between words if possible, or else inside a word."""
     width = max(width, 2)
     pieces: list[str] = []
     rest = text
     while cell_len(rest) > width:
         head = set_cell_size(rest, width)
-        if not rest.startswith(head):  # half of a wide character, shown as a space
+        if not rest.startswith(head):  # a wide character was cut in half and replaced by a space
             head = head[:-1]
         if rest[len(head)] != " ":
             head = head[: head.rfind(" ")] if head.rfind(" ") > width // 2 else head
@@ -113,7 +117,7 @@ def fold(text: str, width: int) -> list[str]:
 
 
 def log_cells(line: LogLine, glyphs: Glyphs, times: Times = "clock", wall_s: float = 0.0) -> Row:
-    """One row of the log."""
+    """Return the cells of a log line as a single row. `wall_s` is the current time, for relative timestamps."""
     if line.mark:
         rule = glyphs.dash * 3
         first = "level" if times == "none" else "time"
@@ -127,7 +131,7 @@ def log_cells(line: LogLine, glyphs: Glyphs, times: Times = "clock", wall_s: flo
 
 
 def time_text(at_s: float, times: Times, wall_s: float) -> str:
-    """The time of a line as text."""
+    """Format the timestamp `at_s` in the style `times`. `wall_s` is the current time, for the style "ago"."""
     match times:
         case "clock":
             return fmt.clock(at_s)
@@ -144,15 +148,15 @@ def _text_tone(line: LogLine) -> Tone:
 
 
 def home_log_cells(line: LogLine, glyphs: Glyphs) -> Row:
-    """One row of the short log on the home screen: node and text in one column."""
+    """Return the cells of a line in the home view's compact log, where the node and the text share a column."""
     row = log_cells(line, glyphs)
     who = f"{fmt.printable(line.node)} " if line.node else ""
     return {"time": row["time"], "text": ((who, "dim"), *row["text"])}
 
 
-def log_empty(picture: ViewModel) -> list[Cell]:
-    """Shown if the log has no lines."""
-    if picture.log.lines:
+def log_empty(view_model: ViewModel) -> list[Cell]:
+    """Return the placeholder text for when the log is empty or no line matches its filters."""
+    if view_model.log.lines:
         return [cell("No line matches.", ""), (), cell("esc clears the filter, L changes the level", "dim")]
-    absent = why_empty(picture, "Lines")
-    return absent or [cell("Nothing has happened yet: events of nodes and dashboard appear here.", "dim")]
+    absent = why_empty(view_model, "Lines")
+    return absent or [cell("Nothing has happened yet: node and dashboard events appear here.", "dim")]

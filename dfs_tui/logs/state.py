@@ -1,4 +1,4 @@
-"""The log: lines of all nodes and of the dashboard."""
+"""The dashboard's event log, which merges the events of all nodes with the dashboard's own messages."""
 
 from __future__ import annotations
 
@@ -12,12 +12,16 @@ from dfs_tui.cluster.types import Level
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.filter import Filter, parted
 
-LINES_MAX = 5000  # a busy hour; older lines are in the nodes' own logs
-LEVELS = tuple(Level)  # the gravest last
+LINES_MAX = 5000  # about an hour on a busy cluster; older lines are in the nodes' own logs
+LEVELS = tuple(Level)  # from least to most severe
 
 
 class LogLine(msgspec.Struct, frozen=True):
-    """One line. `node` is a display name, empty for the dashboard itself."""
+    """One line of the log.
+
+    `node` is the name of the node that reported it, or empty for the dashboard. `mark` is true for a separator that the
+    user inserted.
+    """
 
     id: str
     wall_s: float
@@ -28,42 +32,45 @@ class LogLine(msgspec.Struct, frozen=True):
 
 
 class EventLog:
-    """The last LINES_MAX lines."""
+    """The last `LINES_MAX` log lines, with the current filters and the ids of the lines that pass them (`visible`)."""
 
     def __init__(self) -> None:
         self.lines: dict[str, LogLine] = {}
         self.visible: list[str] = []
         self.filter = Filter()
-        self.node = ""  # show only lines of this node; empty: of all
+        self.node = ""  # show only this node's lines; empty for all nodes
         self.level = Level.INFO
-        self.window_s = 0.0  # show only lines younger than this; 0: all
+        self.window_s = 0.0  # show only lines younger than this; 0 for no limit
         self._next = 0
 
     def add(self, notes: Sequence[Noted], wall_s: float) -> bool:
-        """Append lines. True if there were any."""
+        """Add a line for each note, skipping duplicates. Returns True if any line was added.
+
+        `wall_s` is the timestamp for notes that have none.
+        """
         before, late = self._next, False
         known = {(line.wall_s, line.text) for line in self.lines.values()} if any(n.wall_s for n in notes) else set()
         for note in notes:
             if (note.wall_s, note.text) in known:
-                continue  # several nodes tell what concerns the cluster
+                continue  # several nodes report the same cluster-wide event
             known.add((note.wall_s or -1.0, note.text))
-            line = LogLine(self._number(), note.wall_s or wall_s, note.level, note.node, note.text)
+            line = LogLine(self._next_id(), note.wall_s or wall_s, note.level, note.node, note.text)
             late = late or any(line.wall_s < newest.wall_s for newest in self.latest(1))
             self._append(line)
         if self._next == before:
             return False
-        if late:  # nodes tell what happened before the dashboard was opened
+        if late:  # nodes also send events from before the dashboard was opened
             self.lines = dict(sorted(self.lines.items(), key=lambda item: item[1].wall_s))
             self.visible = [name for name, line in self.lines.items() if self._matches(line)]
-        self._shorten()
+        self._trim()
         return True
 
     def mark(self, wall_s: float) -> None:
-        """Add a mark after the newest line."""
-        self._append(LogLine(self._number(), wall_s, Level.INFO, "", f"mark {fmt.clock(wall_s)}", mark=True))
-        self._shorten()
+        """Add a separator line with the time `wall_s` after the newest line."""
+        self._append(LogLine(self._next_id(), wall_s, Level.INFO, "", f"mark {fmt.clock(wall_s)}", mark=True))
+        self._trim()
 
-    def _number(self) -> str:
+    def _next_id(self) -> str:
         self._next += 1
         return f"{self._next:09}"
 
@@ -72,7 +79,7 @@ class EventLog:
         if self._matches(line):
             self.visible.append(line.id)
 
-    def _shorten(self) -> None:
+    def _trim(self) -> None:
         over = len(self.lines) - LINES_MAX
         if over > 0:
             for name in list(self.lines)[:over]:
@@ -80,44 +87,47 @@ class EventLog:
             self.visible = [name for name in self.visible if name in self.lines]
 
     def show(self, text: str, level: Level) -> None:
-        """Filter by the words of a filter line, and by level."""
-        self.filter, self.level = parted(text, lambda _: None)[0], level  # the rest has its own keys
+        """Show only the lines that match the words of the filter `text` and have at least the severity `level`."""
+        # Words only: node and age have their own shortcuts
+        self.filter, self.level = parted(text, lambda _: None)[0], level
         self.visible = [line.id for line in self.lines.values() if self._matches(line)]
 
     def show_node(self, node: str) -> None:
-        """Show only lines of this node; empty: of all."""
+        """Show only the lines of `node`, or those of all nodes if it is empty."""
         self.node = node
         self.show(self.filter.text, self.level)
 
     def show_since(self, window_s: float, wall_s: float) -> None:
-        """Show only lines of the last `window_s` seconds; 0: all."""
+        """Show only the lines of the last `window_s` seconds before `wall_s`, or all lines if `window_s` is 0."""
         self.window_s = window_s
         self.show(self.filter.text, self.level)
         self.pass_time(wall_s)
 
     def pass_time(self, wall_s: float) -> None:
-        """Hide lines that have become too old."""
+        """Hide the lines that have fallen out of the time window, given the current time `wall_s`."""
         if self.window_s:
-            oldest = wall_s - self.window_s  # clocks differ, so the lines are not sorted by time
+            oldest = wall_s - self.window_s  # check every line: clocks differ, so they may be out of order
             self.visible = [name for name in self.visible if self.lines[name].wall_s >= oldest]
 
     def line_at(self, wall_s: float) -> str:
-        """The number of the first visible line that is not older; else of the last one."""
+        """Return the id of the first visible line at or after `wall_s`, or of the last visible line if all are
+        older.
+        """
         later = (name for name in self.visible if self.lines[name].wall_s >= wall_s)
         return next(later, self.visible[-1] if self.visible else "")
 
     @property
     def text(self) -> str:
-        """The visible lines as the text of a file."""
+        """The visible lines, formatted for saving to a file."""
         return "".join(f"{file_line(self.lines[name])}\n" for name in self.visible)
 
     @property
     def nodes(self) -> list[str]:
-        """The names of all nodes with lines, sorted."""
+        """The sorted names of all nodes that have lines in the log."""
         return sorted({line.node for line in self.lines.values()} - {""})
 
     def latest(self, count: int) -> list[LogLine]:
-        """The newest lines regardless of the filter, newest first."""
+        """Return the newest `count` lines, newest first, ignoring the filters and leaving out separators."""
         return list(islice((line for line in reversed(self.lines.values()) if not line.mark), max(count, 0)))
 
     def _matches(self, line: LogLine) -> bool:
@@ -131,14 +141,14 @@ class EventLog:
 
 
 def file_line(line: LogLine) -> str:
-    """A complete line for a file, without control characters."""
+    """Format a log line for a file, with its timestamp, level and node, and with control characters escaped."""
     if line.mark:
         return f"---- {line.text} ----"
     node = fmt.printable(line.node) or "-"
     return f"{fmt.exact_time(line.wall_s)} {line.level.upper():<7} {node} {fmt.printable(line.text)}"
 
 
-# Menu of the filter by age: key, seconds (0: all), text.
+# The menu of time windows: shortcut, seconds (0 for no limit), label.
 WINDOWS: tuple[tuple[str, float, str], ...] = (
     ("0", 0.0, "everything"),
     ("1", 60.0, "1 minute"),

@@ -1,8 +1,9 @@
-"""Incidents: what happened since a node went away, from suspected to healthy again.
+"""The incident timeline: what happened from the time a node became unreachable until the cluster was healthy again.
 
-Derived from successive views, so nodes need not report anything twice; those before the dashboard was opened from what
-a node has recorded. An incident begins when a node is no longer up or the cluster no longer healthy, and ends when
-everything is healthy again. The times of its steps are relative to its beginning.
+Incidents are derived by comparing successive cluster views, so nodes need no extra reporting for them. Incidents from
+before the dashboard was opened are reconstructed from the events that a node has recorded. An incident begins when a
+node is no longer up or the cluster is no longer healthy, and ends when everything is healthy again. The times of its
+steps are shown relative to its beginning.
 """
 
 from __future__ import annotations
@@ -22,19 +23,22 @@ from dfs_tui.nodes.state import NodeRow, NodeState, making, node_rows, takers
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Column, Glyphs, Row, Tone, cell
 
-SETTLED_S = 3.0  # seconds without a change before a number is reported
+SETTLED_S = 3.0  # a count is reported once it has been stable for this long
 
 
 @dataclass(slots=True)
-class _NodeAway:
-    """The last counts before a node came back: missing copies, all chunks, and the chunks of every other node."""
+class _CountsWhileAway:
+    """The last counts taken while a node was unreachable, as a baseline for what its return brings back.
+
+    `under` is the number of under-replicated chunks, `chunks` the total, and `held` the number on each other node.
+    """
 
     under: int
     chunks: int
     held: dict[str, int]
-    made: int = 0  # copies that the other nodes received since
+    made: int = 0  # copies that the other nodes have received since then
 
-    def take(self, held: Mapping[str, int]) -> None:
+    def update(self, held: Mapping[str, int]) -> None:
         for node, count in held.items():
             self.made += max(count - self.held.get(node, count), 0)
             self.held[node] = count
@@ -42,99 +46,117 @@ class _NodeAway:
 
 @dataclass(slots=True)
 class IncidentTotals:
-    """Adds up one incident. `free` counts the chunks that healed for free, over all nodes that came back.
+    """The statistics of one incident, for its summary.
 
-    A chunk heals for free if a node brings its copy back, so that nobody has to make one. The number is computed from
-    reports: the decrease of missing copies since the node came back, minus copies that other nodes received and chunks
-    that were deleted. Copies of new files count as made, so the result may be too small.
+    `recovered` counts the chunks that needed no repair because a returning node still had its copy, summed over all
+    nodes that came back. It is estimated from reports: the drop in under-replicated chunks since the node returned,
+    minus the copies that other nodes received and the chunks that were deleted. Copies of newly uploaded files are
+    subtracted too, so the estimate may be too low.
     """
 
     worst_under: int = 0
-    worst_bytes: int = 0  # the largest size of all missing copies, with at least one for each chunk
-    unreadable: int = 0  # the largest number at one time
-    blind: bool = False  # for a while no node reported anything
-    slowest: str = ""  # the last node with copies to fetch
-    free: int = 0
-    _away: dict[str, _NodeAway] = field(default_factory=dict)  # by node id
-    _back: _NodeAway | None = None
+    worst_bytes: int = 0  # the peak size of all missing copies, counting at least one per chunk
+    unreadable: int = 0  # the peak number of unreadable chunks
+    blind: bool = False  # whether there was a period in which no node reported
+    slowest: str = ""  # the last node that still had copies to fetch
+    recovered: int = 0
+    _away: dict[str, _CountsWhileAway] = field(default_factory=dict)  # by node id
+    _back: _CountsWhileAway | None = None
     _back_name: str = ""
-    _back_free: int = 0
-    _free_since: float = 0.0
-    _free_said: bool = True
+    _back_recovered: int = 0
+    _recovered_since: float = 0.0
+    _recovered_reported: bool = True
 
     def observe(self, report: NodeStatus, held: Mapping[str, int], away: Iterable[str], now: float) -> None:
-        """Take in the newest report, the chunks of each node that is up, and the nodes that are away."""
+        """Update the totals from the newest report.
+
+        `held` is the number of chunks on each node that is up, and `away` lists the unreachable nodes, both by node id.
+        """
         self.worst_under = max(self.worst_under, report.under_chunks)
-        # Nodes count the remaining copies only now and then, so there are at least as many as missing ones.
+        # Nodes count the copies left to make only periodically, so use the size of the missing ones as a lower bound.
         self.worst_bytes = max(self.worst_bytes, report.repair.left_bytes, report.under_bytes)
         self.unreadable = max(self.unreadable, report.absent_chunks + report.lost_chunks)
         chunks = sum(report.copies_found)
         for node in away:
-            self._away[node] = _NodeAway(report.under_chunks, chunks, dict(held))
+            self._away[node] = _CountsWhileAway(report.under_chunks, chunks, dict(held))
         if self._back is None:
             return
-        self._back.take(held)
+        self._back.update(held)
         gone = max(self._back.chunks - chunks, 0)
         found = max(self._back.under - report.under_chunks - gone - self._back.made, 0)
-        if found != self._back_free:
-            self.free += found - self._back_free
-            self._back_free, self._free_since, self._free_said = found, now, False
+        if found != self._back_recovered:
+            self.recovered += found - self._back_recovered
+            self._back_recovered, self._recovered_since, self._recovered_reported = found, now, False
 
     def returned(self, node: str, name: str, now: float) -> bool:
-        """A node came back, and its copies count at once. False: it is new."""
+        """Record that a node is up, and start counting the copies that it brings back.
+
+        Returns False if the node was not unreachable during this incident, as with a new node.
+        """
         self._back = self._away.pop(node, None)
         if self._back is not None:
             self._back.held.pop(node, None)
-        self._back_name, self._back_free, self._free_since, self._free_said = name, 0, now, True
+        self._back_name, self._back_recovered, self._recovered_since, self._recovered_reported = name, 0, now, True
         return self._back is not None
 
     def bringing(self, waiting: Sequence[tuple[int, str]]) -> None:
-        """What each node still has to fetch, by its name."""
+        """Record the node with the longest repair queue as the slowest. `waiting` holds (queue length, node name)
+        pairs.
+        """
         longest = max(waiting, default=(0, ""))
         if longest[0] > 0:
             self.slowest = longest[1]
 
     def take_free(self, now: float, *, over: bool = False) -> str:
-        """A text about chunks that healed for free since a node came back, once, when the count has settled or all is
-        over.
+        """Return a message about the chunks that needed no repair because a node came back.
+
+        Each count is reported once, when it has been stable for `SETTLED_S` or the incident is `over`. At other times,
+        the result is an empty string.
         """
-        if self._free_said or not self._back_free or (now - self._free_since < SETTLED_S and not over):
+        if (
+            self._recovered_reported
+            or not self._back_recovered
+            or (now - self._recovered_since < SETTLED_S and not over)
+        ):
             return ""
-        self._free_said = True
-        return f"{fmt.plural(self._back_free, 'chunk')} healed for free: {self._back_name} still has them"
+        self._recovered_reported = True
+        return f"{fmt.plural(self._back_recovered, 'chunk')} needed no repair: {self._back_name} still has them"
 
     def summary(self, took_s: float) -> str:
-        """The incident in one line."""
-        if not self.worst_under:  # or nobody has counted: that needs a majority, and some seconds
+        """Return a one-line summary of the incident, which lasted `took_s` seconds."""
+        if not self.worst_under:  # or they were never counted, which takes a majority and a few seconds
             return f"healthy again after {fmt.duration(took_s)}"
         seen = "0 seen unreadable" if self.blind else "0 unreadable at any time"
-        said = [f"{fmt.count(self.unreadable)} unreadable at worst" if self.unreadable else seen]
-        said += [fmt.plural(self.worst_under, "chunk")]
-        said += [fmt.size(self.worst_bytes)] if self.worst_bytes else []
-        said += [f"{fmt.count(self.free)} for free"] if self.free else []
-        said += [f"slowest {self.slowest}"] if self.slowest else []
-        return f"healed in {fmt.duration(took_s)}: {', '.join(said)}"
+        parts = [f"{fmt.count(self.unreadable)} unreadable at worst" if self.unreadable else seen]
+        parts += [fmt.plural(self.worst_under, "chunk")]
+        parts += [fmt.size(self.worst_bytes)] if self.worst_bytes else []
+        parts += [f"{fmt.count(self.recovered)} came back"] if self.recovered else []
+        parts += [f"slowest {self.slowest}"] if self.slowest else []
+        return f"repaired in {fmt.duration(took_s)}: {', '.join(parts)}"
 
 
 INCIDENTS_MAX = 20
-LEAD_S = 120.0  # a node is lost before the state of the cluster changes
-_TOLD = re.compile(r"(?P<back>connected to )|lost the link to (?P<lost>[^:]+)|the cluster is (?P<state>[A-Z]+)")
+LEAD_S = 120.0  # include lost connections from up to this long before the cluster's health changed
+# Matches the texts of events that nodes record, including nodes of older releases.
+_RECORDED_EVENT = re.compile(
+    r"(?P<back>connected to )|lost the link to (?P<lost>[^:]+)|the cluster is (?P<state>[A-Z]+)"
+)
 _SIGNS: dict[Level, tuple[str, Tone]] = {
     Level.INFO: ("done", "good"), Level.WARNING: ("attention", "warn"), Level.ERROR: ("down", "bad")
 }  # fmt: skip
-MOMENTS_MAX = 200
+STEPS_MAX = 200
 _AWAY = frozenset((NodeState.KILLED, NodeState.FAILED, NodeState.STOPPED, NodeState.SUSPECT, NodeState.DOWN))
-_FIRST_WORDS: dict[NodeState, tuple[str, Tone]] = {
+_FIRST_STEP_TEXTS: dict[NodeState, tuple[str, Tone]] = {
     NodeState.KILLED: ("was killed (SIGKILL) by you", "bad"),
-    NodeState.FAILED: ("ended by itself", "bad"),
+    NodeState.FAILED: ("exited unexpectedly", "bad"),
     NodeState.STOPPED: ("was stopped by you", "warn"),
-    NodeState.SUSPECT: ("does not answer", "warn"),
+    NodeState.SUSPECT: ("is not responding", "warn"),
     NodeState.DOWN: ("is down", "bad"),
 }
 
 
 class IncidentStep(msgspec.Struct, frozen=True):
-    """A step of an incident. `at` is monotonic."""
+    """One event in an incident's timeline. `at` is monotonic time, and `wall_s` is wall-clock time."""
 
     id: str
     at: float
@@ -146,7 +168,10 @@ class IncidentStep(msgspec.Struct, frozen=True):
 
 @dataclass(slots=True)
 class Incident:
-    """`healed_at` is 0 while the incident is open; afterwards, `outcome` is its summary."""
+    """One period in which a node was unreachable or the cluster was unhealthy, with its steps.
+
+    `healed_at` is 0 while the incident is open. Once it has ended, `outcome` holds its summary.
+    """
 
     title: str
     begun_at: float
@@ -155,9 +180,9 @@ class Incident:
     healed_at: float = 0.0
     outcome: str = ""
     reckoning: IncidentTotals = field(default_factory=IncidentTotals)
-    changed_at: float = 0.0  # when a node last went away or came back
-    unhealthy_seen: bool = False  # the health count was bad since a node went away
-    said: set[str] = field(default_factory=set)
+    changed_at: float = 0.0  # when a node last became unreachable or came back
+    unhealthy_seen: bool = False  # whether a health check has found a problem since the last node became unreachable
+    reported: set[str] = field(default_factory=set)
 
     @property
     def open(self) -> bool:
@@ -165,34 +190,36 @@ class Incident:
 
 
 class Timeline:
-    """Call `observe` with every new view. Incidents are sorted by time, oldest first."""
+    """Detects incidents and records their steps. Call `observe` with every new view. `incidents` is oldest first."""
 
     def __init__(self) -> None:
         self.incidents: list[Incident] = []
         self._states: dict[str, NodeState] = {}
-        self._ids = map("{:06}".format, itertools.count(1))  # of steps
-        self._over: list[Incident] = []
-        self._past: list[tuple[Noted, re.Match[str]]] = []  # since the cluster was healthy
-        self._teller = ""  # the node whose past is taken
-        self._now = self._wall_s = 0.0  # of the view that is taken in
+        self._ids = map("{:06}".format, itertools.count(1))  # ids for steps
+        self._ended: list[Incident] = []
+        self._past: list[tuple[Noted, re.Match[str]]] = []  # recorded events since the cluster was last healthy
+        self._history_node = ""  # the one node whose recorded events are used
+        self._now = self._wall_s = 0.0  # the time of the view being processed
 
     def recall(self, notes: Iterable[Noted], opened_s: float) -> None:
-        """Take in what a node recorded before the dashboard was opened, at `opened_s` since 1970."""
+        """Reconstruct past incidents from events that a node recorded before `opened_s`, when the dashboard was
+        opened.
+        """
         for note in notes:
-            told = _TOLD.match(note.text) if 0 < note.wall_s < opened_s and note.node else None
-            if told is None or (self._teller and note.node != self._teller):
+            matched = _RECORDED_EVENT.match(note.text) if 0 < note.wall_s < opened_s and note.node else None
+            if matched is None or (self._history_node and note.node != self._history_node):
                 continue
-            self._teller = note.node
-            self._past.append((note, told))
-            if told["state"] == "HEALTHY":
+            self._history_node = note.node
+            self._past.append((note, matched))
+            if matched["state"] == "HEALTHY":
                 self._recall_incident(opened_s)
                 self._past = []
 
     def _recall_incident(self, opened_s: float) -> None:
-        first_s = next(note.wall_s for note, told in self._past if told["state"]) - LEAD_S
+        first_s = next(note.wall_s for note, matched in self._past if matched["state"]) - LEAD_S
         past = [*itertools.dropwhile(lambda each: each[1]["back"] or each[0].wall_s < first_s, self._past)]
         begun_s, healed_s = past[0][0].wall_s, past[-1][0].wall_s
-        title = next((told["lost"] for _, told in past if told["lost"]), "the cluster")
+        title = next((matched["lost"] for _, matched in past if matched["lost"]), "the cluster")
         incident = Incident(title, begun_s - opened_s, begun_s, healed_at=healed_s - opened_s)
         incident.moments = [
             IncidentStep(next(self._ids), note.wall_s - opened_s, note.wall_s, *_SIGNS[note.level], note.text)
@@ -206,12 +233,12 @@ class Timeline:
         return self.incidents[-1] if self.incidents and self.incidents[-1].open else None
 
     def take_ended(self) -> list[Incident]:
-        """The incidents that ended since the last call."""
-        taken, self._over = self._over, []
+        """Return the incidents that have ended since the last call."""
+        taken, self._ended = self._ended, []
         return taken
 
     def observe(self, view: ClusterView, now: float, wall_s: float) -> None:
-        """Take in a view."""
+        """Compare `view` with the previous one, and open, extend or close an incident accordingly."""
         self._now, self._wall_s = now, wall_s
         rows = node_rows(view)
         if view.connection is Connection.LIVE and (self.current is not None or not making(view)):
@@ -231,42 +258,44 @@ class Timeline:
             if row.state in _AWAY and was not in _AWAY:
                 if self.current is None:
                     self._begin(row.name)
-                text, tone = _FIRST_WORDS[row.state]
+                text, tone = _FIRST_STEP_TEXTS[row.state]
                 sign = "stopped" if row.state is NodeState.STOPPED else "down" if tone == "bad" else "suspect"
-                self._say(sign, tone, f"{row.name} {text}")
-                self._forget(row.node)
+                self._add_step(sign, tone, f"{row.name} {text}")
+                self._reset_node(row.node)
             elif row.state is NodeState.UP and self.current is not None:
                 back = self.current.reckoning.returned(row.node, row.name, self._now)
-                said = "is up again: its chunks count at once" if back else "is up, and takes copies"
-                self._say("up", "good", f"{row.name} {said}")
+                status = "is up again: its copies are available" if back else "is up and accepts copies"
+                self._add_step("up", "good", f"{row.name} {status}")
                 self.current.changed_at = self._now
         if self.current is not None:
             for row in rows:
-                self._watch_opinion(view, rows, row)
+                self._watch_peer_reports(view, rows, row)
 
-    def _watch_opinion(self, view: ClusterView, rows: Sequence[NodeRow], row: NodeRow) -> None:
-        """What the other nodes report about a node."""
-        names, others = node_names(view), [told.report for told in view.live if told.report.node != row.node]
-        told = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
-        doubts = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in told if liveness == "suspect")
+    def _watch_peer_reports(self, view: ClusterView, rows: Sequence[NodeRow], row: NodeRow) -> None:
+        """Add steps for what the other nodes report about the node `row`: that it is suspected, down or marked out."""
+        names, others = node_names(view), [live.report for live in view.live if live.report.node != row.node]
+        seen = [(each.node, p.liveness, p.member_state) for each in others for p in each.peers if p.node == row.node]
+        doubts = sorted(names.get(node, fmt.short_id(node)) for node, liveness, _ in seen if liveness == "suspect")
         if doubts:
             text = f"{row.name} is suspected by {fmt.listed(doubts, 'nodes')}"
-            self._say("suspect", "warn", text, once=f"suspect {row.node}")
-        down = sum(liveness == "down" for _, liveness, _ in told)
-        if down and 2 * down > len(told):
-            text = f"{row.name} is down for {down} of {len(told)} nodes"
-            self._say("down", "bad", text, once=f"down {row.node}")
-        if any(state == "out" for _, _, state in told):
+            self._add_step("suspect", "warn", text, once=f"suspect {row.node}")
+        down = sum(liveness == "down" for _, liveness, _ in seen)
+        if down and 2 * down > len(seen):
+            text = f"{row.name} is seen as down by {down} of {len(seen)} nodes"
+            self._add_step("down", "bad", text, once=f"down {row.node}")
+        if any(state == "out" for _, _, state in seen):
             newest = view.freshest
             free = newest is None or takers(rows) >= newest.report.copies
-            goes_on = "its copies are made elsewhere" if free else "no node is free for its copies; start it or add one"
-            self._say("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
+            goes_on = "its copies are rebuilt elsewhere" if free else "no node can take its copies; start it or add one"
+            self._add_step("attention", "warn", f"{row.name} is out: {goes_on}", once=f"out {row.node}")
 
-    def _forget(self, node: str) -> None:
-        """Allow the messages about this node again, and start its counts again, because it went away."""
+    def _reset_node(self, node: str) -> None:
+        """Reset the incident's state for a node that just became unreachable, so that its steps can be reported
+        again.
+        """
         if self.current is not None:
             self.current.changed_at, self.current.unhealthy_seen = self._now, False
-            self.current.said -= {f"suspect {node}", f"down {node}", f"out {node}"}
+            self.current.reported -= {f"suspect {node}", f"down {node}", f"out {node}"}
 
     # -- health
 
@@ -284,30 +313,30 @@ class Timeline:
         counted_at = newest.at - max(report.health_age_s, 0.0)
         fresh = counted_at >= incident.changed_at
         incident.unhealthy_seen |= bad and fresh
-        reckoning = incident.reckoning
+        totals = incident.reckoning
         held = {row.node: row.chunks for row in rows if row.state is NodeState.UP and row.chunks >= 0}
-        reckoning.observe(report, held, [row.node for row in rows if row.state in _AWAY], self._now)
+        totals.observe(report, held, [row.node for row in rows if row.state in _AWAY], self._now)
         if report.under_chunks:
-            self._say("attention", "warn", _short_text(report), once="under")
+            self._add_step("attention", "warn", _under_replicated_text(report), once="under")
         if report.lost_chunks:
-            self._say("down", "bad", f"{fmt.plural(report.lost_chunks, 'chunk')} lost", once="lost")
+            self._add_step("down", "bad", f"{fmt.plural(report.lost_chunks, 'chunk')} lost", once="lost")
         if report.repair.left and report.repair.rate > 0:
             left = fmt.plural(report.repair.left, "copy")
             size = fmt.size(report.repair.left_bytes)
-            self._say("repair", "accent", f"healing begins: {left} to make ({size})", once="repair")
+            self._add_step("repair", "accent", f"repair started: {left} to make ({size})", once="repair")
         if report.repair.left:
-            names, others = node_names(view), [told.report for told in view.reports.values()]
-            reckoning.bringing([(each.resync_length, names.get(each.node, fmt.short_id(each.node))) for each in others])
+            names, others = node_names(view), [received.report for received in view.reports.values()]
+            totals.bringing([(each.resync_length, names.get(each.node, fmt.short_id(each.node))) for each in others])
         away = any(row.state in _AWAY or row.state is NodeState.STARTING for row in rows)
-        noticed = incident.unhealthy_seen or any(said.startswith("out ") for said in incident.said)
+        noticed = incident.unhealthy_seen or any(tag.startswith("out ") for tag in incident.reported)
         over = not bad and fresh and (noticed or not away)
-        if free := reckoning.take_free(self._now, over=over):
-            self._say("done", "good", free)
+        if free := totals.take_free(self._now, over=over):
+            self._add_step("done", "good", free)
         if over:
             incident.outcome = incident.reckoning.summary(self._now - incident.begun_at)
-            self._say("done", "good", incident.outcome)
+            self._add_step("done", "good", incident.outcome)
             incident.healed_at = self._now
-            self._over.append(incident)
+            self._ended.append(incident)
 
     # -- steps
 
@@ -317,23 +346,25 @@ class Timeline:
         del self.incidents[:-INCIDENTS_MAX]
         return incident
 
-    def _say(self, sign: str, tone: Tone, text: str, *, once: str = "") -> None:
-        """Add a step to the open incident. `once`: what it is about, if that is said only once."""
+    def _add_step(self, sign: str, tone: Tone, text: str, *, once: str = "") -> None:
+        """Add a step to the open incident, if there is one. Of the steps with the same `once` tag, only the first is
+        added.
+        """
         incident = self.current
-        if incident is None or (once and once in incident.said) or len(incident.moments) >= MOMENTS_MAX:
+        if incident is None or (once and once in incident.reported) or len(incident.moments) >= STEPS_MAX:
             return
         if once:
-            incident.said.add(once)
+            incident.reported.add(once)
         incident.moments.append(IncidentStep(next(self._ids), self._now, self._wall_s, sign, tone, text))
 
     def rows(self) -> Iterator[tuple[Incident, IncidentStep]]:
-        """All steps of all incidents, newest incident first, the steps of each in order."""
+        """Yield every step with its incident: the newest incident first, and its steps in chronological order."""
         for incident in reversed(self.incidents):
-            for moment in incident.moments:
-                yield incident, moment
+            for step in incident.moments:
+                yield incident, step
 
 
-def _short_text(report: NodeStatus) -> str:
+def _under_replicated_text(report: NodeStatus) -> str:
     chunks = fmt.plural(report.under_chunks, "chunk")
     readable = "all still readable"
     if report.lost_chunks or report.absent_chunks:
@@ -345,27 +376,27 @@ TIMELINE_COLUMNS = (Column("at", "AFTER", 12, align="right"), Column("text", "WH
 TIMELINE_LONG_COLUMNS = (
     Column("time", "TIME", 8),
     TIMELINE_COLUMNS[0],
-    Column("text", "WHAT HAPPENED", 50, flex=1),  # it names the node, so it needs more space than the title
+    Column("text", "WHAT HAPPENED", 50, flex=1),  # it already names the node, so it takes priority over the title
     Column("incident", "INCIDENT", 12, priority=1),
 )
 
 
-def incident_step_cells(incident: Incident, moment: IncidentStep, glyphs: Glyphs) -> Row:
-    """One row."""
-    text: Cell = ((f"{getattr(glyphs, moment.sign)} ", moment.tone), (fmt.printable(moment.text), moment.tone))
+def incident_step_cells(incident: Incident, step: IncidentStep, glyphs: Glyphs) -> Row:
+    """Return the cells of one row of the Timeline table."""
+    text: Cell = ((f"{getattr(glyphs, step.sign)} ", step.tone), (fmt.printable(step.text), step.tone))
     return {
-        "time": cell(fmt.clock(moment.wall_s), "dim"),
-        "at": cell(f"+{fmt.duration(moment.at - incident.begun_at)}", "dim"),
+        "time": cell(fmt.clock(step.wall_s), "dim"),
+        "at": cell(f"+{fmt.duration(step.at - incident.begun_at)}", "dim"),
         "text": text,
         "incident": cell(fmt.printable(incident.title), "dim"),
     }
 
 
 def timeline_empty(*, changeable: bool = True) -> list[Cell]:
-    """Shown while there are no incidents."""
-    said: list[Cell] = [
-        cell("No node has gone away since the dashboard was opened.", ""),
+    """Return the placeholder text for a timeline without incidents."""
+    lines: list[Cell] = [
+        cell("No node has gone offline since the dashboard was opened.", ""),
         (),
-        (("When one does, what follows is listed here: suspected, down, healing, healthy again. ", "dim"),),
+        (("When one does, each step is listed here: suspected, down, repairing, healthy again. ", "dim"),),
     ]
-    return [*said, (("K", "accent"), (" on a local node shows it.", "dim"))] if changeable else said
+    return [*lines, (("K", "accent"), (" kills a local node, to try it out.", "dim"))] if changeable else lines

@@ -1,4 +1,8 @@
-"""6 Logs: events of the nodes and the dashboard, newest at the bottom. On the last line, the cursor follows."""
+"""The Logs view (tab 6), and the Timeline and Activity views.
+
+The log shows the events of the nodes and the dashboard, newest at the bottom. While the cursor is on the last line, it
+follows new lines.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,9 @@ _LEVELS = {Level.INFO: "all levels", Level.WARNING: "warnings and errors", Level
 
 
 class LogsPane(Pane):
-    """The log, filtered by its own settings."""
+    """The Logs view. The log does its own filtering, by text, level, node and age, instead of leaving it to the
+    table.
+    """
 
     view = "logs"
     reported = False
@@ -37,85 +43,89 @@ class LogsPane(Pane):
         self._rows = LogRows()
         self._view = ClusterView()
         self._log = EventLog()
-        self.node = ""  # the selected one; its name stands out
+        self.node = ""  # the selected node, whose name is highlighted
 
     def nodes_of(self, row: str) -> Sequence[str]:
-        """The only node that is shown, else that of this line, unless the cursor only follows the end."""
+        """Return the node that `row` is about, as a sequence of at most one node row id.
+
+        This is the node that the log is filtered by, or else the line's node. A cursor that is only following the end
+        of the log selects no node.
+        """
         line = self._log.lines.get(line_of(row))
         name = self._log.node or (line.node if line is not None and not self.follows else "")
         return (row_id(self._view, name),) if name else ()
 
     def select_node(self, node: str) -> None:
-        """Let the lines of this node stand out. The cursor stays, because it follows the end."""
+        """Highlight the lines of `node`. The cursor does not move, so that it keeps following the end of the log."""
         self.node = node
 
     @property
     def line(self) -> str:
-        """The number of the line under the cursor."""
+        """The id of the log line under the cursor."""
         return line_of(self.table.cursor_id)
 
     @property
     def follows(self) -> bool:
-        """Does the cursor move with new lines?"""
+        """Whether the cursor is following new lines."""
         return self.table.follow == "end" and self.table.at_end
 
     def follow(self, *, on: bool) -> None:
-        """Go to the end and follow it, or stay on this line even if it is the last."""
+        """If `on`, go to the end of the log and follow new lines. Otherwise stay on the current line, even the last."""
         self.table.follow = "end" if on else ""
         if on:
             self.table.action_edge(1)
 
-    def show(self, picture: ViewModel) -> None:
-        log, glyphs, look = picture.log, picture.glyphs, self.look
-        self._view, self._log = picture.view, log
-        log.pass_time(picture.wall_s)
-        self.table.set_columns(widened(look.columns, "node", node_names(picture.view).values(), NAME_MAX))
-        width = self.table.name_width("text") if look.wrapped else 0
+    def show(self, view_model: ViewModel) -> None:
+        log, glyphs, options = view_model.log, view_model.glyphs, self.look
+        self._view, self._log = view_model.view, log
+        log.pass_time(view_model.wall_s)
+        self.table.set_columns(widened(options.columns, "node", node_names(view_model.view).values(), NAME_MAX))
+        width = self.table.name_width("text") if options.wrapped else 0
         self._rows.lay_out(log.lines, log.visible, width)
 
         def cells(row: str) -> Row:
             line = log.lines[line_of(row)]
-            drawn = self._rows.cells(line, row, look, picture.wall_s, glyphs)
-            if "node" not in drawn or not line.node or row_id(picture.view, line.node) != self.node:
+            drawn = self._rows.cells(line, row, options, view_model.wall_s, glyphs)
+            if "node" not in drawn or not line.node or row_id(view_model.view, line.node) != self.node:
                 return drawn
             return {**drawn, "node": cell(text_of(drawn["node"]), "strong")}
 
-        self.table.set_rows(self._rows.ids, cells, empty=log_empty(picture))
-        self.table.set_title("Logs", f" {glyphs.dot} ".join(self._said(picture)))
+        self.table.set_rows(self._rows.ids, cells, empty=log_empty(view_model))
+        self.table.set_title("Logs", f" {glyphs.dot} ".join(self._status_parts(view_model)))
 
-    def _said(self, picture: ViewModel) -> list[str]:
-        log = picture.log
-        said = ["following"] if self.follows else ["not following"] if self.table.follow != "end" else []
-        said.append(_LEVELS[log.level])
+    def _status_parts(self, view_model: ViewModel) -> list[str]:
+        log = view_model.log
+        parts = ["following"] if self.follows else ["not following"] if self.table.follow != "end" else []
+        parts.append(_LEVELS[log.level])
         if log.node:
-            said.append(f"only {fmt.printable(log.node)}")
-        said += [f"last {words}" for _, seconds, words in WINDOWS if seconds == log.window_s and seconds]
+            parts.append(f"only {fmt.printable(log.node)}")
+        parts += [f"last {label}" for _, seconds, label in WINDOWS if seconds == log.window_s and seconds]
         if log.filter:
-            said.append("/" + fmt.clip(fmt.printable(log.filter.text), 30, picture.glyphs.ellipsis))
-        return [*said, f"{fmt.count(len(log.visible))} of {fmt.count(len(log.lines))}"]
+            parts.append("/" + fmt.clip(fmt.printable(log.filter.text), 30, view_model.glyphs.ellipsis))
+        return [*parts, f"{fmt.count(len(log.visible))} of {fmt.count(len(log.lines))}"]
 
 
 class TimelinePane(Pane):
-    """Newest incident first, the steps of each in order."""
+    """The Timeline view: the newest incident first, and each incident's steps in chronological order."""
 
     view = "timeline"
     reported = False
 
     def __init__(self) -> None:
-        super().__init__(VirtualTable("timeline", TIMELINE_LONG_COLUMNS, noun="moment"))
+        super().__init__(VirtualTable("timeline", TIMELINE_LONG_COLUMNS, noun="step"))
 
-    def show(self, picture: ViewModel) -> None:
-        rows = {moment.id: (incident, moment) for incident, moment in picture.timeline.rows()}
-        self.table.set_title("Timeline", fmt.plural(len(picture.timeline.incidents), "incident") if rows else "")
+    def show(self, view_model: ViewModel) -> None:
+        rows = {step.id: (incident, step) for incident, step in view_model.timeline.rows()}
+        self.table.set_title("Timeline", fmt.plural(len(view_model.timeline.incidents), "incident") if rows else "")
         self.table.set_rows(
             list(rows),
-            lambda row: incident_step_cells(*rows[row], picture.glyphs),
-            empty=why_empty(picture, "Incidents") or timeline_empty(changeable=picture.changeable),
+            lambda row: incident_step_cells(*rows[row], view_model.glyphs),
+            empty=why_empty(view_model, "Incidents") or timeline_empty(changeable=view_model.changeable),
         )
 
 
 class ActivityPane(Pane):
-    """Newest first."""
+    """The Activity view: the actions taken in this dashboard, newest first."""
 
     view = "activity"
     reported = False
@@ -123,9 +133,9 @@ class ActivityPane(Pane):
     def __init__(self) -> None:
         super().__init__(VirtualTable("activity", ACTIVITY_COLUMNS, follow="start", sorts="rows", noun="action"))
 
-    def show(self, picture: ViewModel) -> None:
-        entries = picture.activity.entries
-        self.table.set_title("Activity", "actions of this dashboard, as commands")
+    def show(self, view_model: ViewModel) -> None:
+        entries = view_model.activity.entries
+        self.table.set_title("Activity", "your actions, as commands")
         self.table.set_rows(
-            picture.activity.ids, lambda row: activity_cells(entries[row], picture.glyphs), empty=activity_empty()
+            view_model.activity.ids, lambda row: activity_cells(entries[row], view_model.glyphs), empty=activity_empty()
         )

@@ -1,1 +1,1 @@
-"""Nodes: what they report, their view, and what can be done with them."""
+"""The Nodes view: the state and load of each node, and the actions on nodes."""

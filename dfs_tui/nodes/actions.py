@@ -1,7 +1,7 @@
-"""Actions on nodes: add, start, stop and kill local ones; drain and remove any node of the cluster.
+"""Actions on nodes: add, start, stop and kill local nodes; drain and remove any node of the cluster.
 
-The nodes preview changes that move or risk data, and the question shows the result. Removing is asked separately for
-each node.
+Before a change that moves data or puts it at risk, the cluster computes a preview, which the confirmation dialog shows.
+Removal is confirmed separately for each node.
 """
 
 from __future__ import annotations
@@ -42,46 +42,56 @@ if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
     from dfs_tui.cluster.node_processes import Supervisor
 
-NODES_WANTED = 3  # the default number of local nodes
-NODES_MAX = 9  # local nodes share one disk and one memory
-NODE_VIEWS = ("cluster", "nodes")  # their rows are nodes
+NODES_DEFAULT = 3  # the default number of local nodes
+NODES_MAX = 9  # local nodes share one machine's disk and memory
+NODE_VIEWS = ("cluster", "nodes")  # the views whose rows are nodes
 LOG_LINES = 1000
 NODE_ID_LENGTH = 64
-HEIGHT_FOR_SHARES = 30  # lines of the screen; with fewer, the question leaves out the shares of the nodes
+HEIGHT_FOR_SHARES = 30  # in a window with fewer lines, the preview omits how much each node would store
 Text = list[str | Cell]
-Found = LayoutPreviewed | str
+PreviewOrError = LayoutPreviewed | str
 
 
 class Nodes(Controller):
-    """Actions apply to the marked nodes, else to the one under the cursor. Nodes are passed by id, so a moving list
-    does no harm.
+    """The controller for actions on nodes.
+
+    An action applies to the marked nodes, or to the node under the cursor if none is marked. Nodes are passed by id, so
+    a list that is reordered in the meantime cannot cause an action to hit the wrong node.
     """
 
     def selected(self) -> list[NodeRow]:
-        """The selected nodes, those on screen first. Says so if there are none."""
+        """Return the selected nodes, visible rows first. Shows a warning if there are none."""
         rows = {row.id: row for row in node_rows(self.bridge.view)}
         found = [rows[row] for row in self.app.lists.selected_rows() if row in rows]
         if not found:
             self.say("No node is selected.", Level.WARNING)
         return found
 
-    def _here(self, verb: str, *, gone: bool | None = None, among: Sequence[NodeRow] | None = None) -> list[NodeRow]:
-        """The selected local nodes; says why if there are none. `gone`: only stopped ones, or only running ones."""
+    def _selected_local(
+        self, verb: str, *, gone: bool | None = None, among: Sequence[NodeRow] | None = None
+    ) -> list[NodeRow]:
+        """Return the selected nodes that run under this dashboard's control, or show a warning if there are none.
+
+        `verb` names the action in the warning. `gone` restricts the result to stopped nodes (True) or running nodes
+        (False). `among` replaces the selection.
+        """
         found = self.selected() if among is None else among
-        here = [row for row in found if row.local and row.wish is None and self.bridge.view.can_run_nodes]
-        fit = [row for row in here if gone is None or (row.state in GONE) is gone]
+        local = [row for row in found if row.local and row.wish is None and self.bridge.view.can_run_nodes]
+        matching = [row for row in local if gone is None or (row.state in GONE) is gone]
         one = len(found) == 1
         if found and all(row.wish is not None for row in found):
             was, what = "was" if one else "were", _it(found)
-            said = f"{_named(found)} {was} never created: a edits {what} and tries again, ctrl+d forgets {what}."
-            self.say(said, Level.WARNING)
-        elif found and not here:
+            message = (
+                f"{_names(found)} {was} never created: press a to edit and retry {what}, ctrl+d to discard {what}."
+            )
+            self.say(message, Level.WARNING)
+        elif found and not local:
             was, where = ("was", "it where it runs") if one else ("were", "them where they run")
-            self.say(f"{_named(found)} {was} not started on this machine: {verb} {where}.", Level.WARNING)
-        elif here and not fit:
-            does = ("runs" if one else "run") + " already" if gone else ("does not run" if one else "do not run")
-            self.say(f"{_named(here)} {does}.", Level.WARNING)
-        return fit
+            self.say(f"{_names(found)} {was} not started on this machine: {verb} {where}.", Level.WARNING)
+        elif local and not matching:
+            does = ("is" if one else "are") + (" already running" if gone else " not running")
+            self.say(f"{_names(local)} {does}.", Level.WARNING)
+        return matching
 
     def _run_node(self, what: str, name: str) -> None:
         self.run(run_node(self.bridge, what, name), what, "nodes")
@@ -89,9 +99,9 @@ class Nodes(Controller):
     def _one_by_one(
         self, what: str, rows: Sequence[NodeRow], action: Callable[[Bridge, NodeRow], Awaitable[object]]
     ) -> None:
-        """Do something to one node after the other. Each reports its own result.
+        """Run `action` on each node in turn, in the background. Each call reports its own result.
 
-        Another cluster may be on screen before the last node's turn.
+        All calls use the current cluster's bridge, even if the user switches clusters before the last one starts.
         """
         bridge = self.bridge
 
@@ -103,41 +113,47 @@ class Nodes(Controller):
         self.app.lists.unmark()
 
     def _run_nodes(self, what: str, rows: Sequence[NodeRow]) -> None:
-        """Do something to all nodes at the same time. Each reports its own result."""
+        """Run the operation `what` (see `run_node`) on all `rows` concurrently. Each reports its own result."""
         for row in rows:
             self._run_node(what, row.id)
         self.app.lists.unmark()
 
     def bring_up(self, words: Sequence[str]) -> None:
-        """Run this many nodes on this machine: start stopped ones first, then add new ones."""
-        wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else NODES_WANTED)
-        here = self.bridge.view.local
-        resting = [name for name, node in here.items() if node.state in RESTING and node.wish is None]
-        running = sum(node.state not in RESTING for node in here.values())
+        """Handle `:up N`: bring the number of running local nodes to N, starting stopped nodes before adding new
+        ones.
+        """
+        wanted = int(words[0]) if words and words[0].isdecimal() else (0 if words else NODES_DEFAULT)
+        local = self.bridge.view.local
+        stopped = [name for name, node in local.items() if node.state in RESTING and node.wish is None]
+        running = sum(node.state not in RESTING for node in local.values())
         if not self.app.offers("add"):
-            self.say("No node is started: this dashboard was opened with --read-only.", Level.WARNING)
+            self.say("Cannot start nodes: this dashboard was opened with --read-only.", Level.WARNING)
         elif not self.bridge.view.can_run_nodes:
-            self.say("The nodes of this cluster run elsewhere: start them where they are.", Level.WARNING)
+            self.say("The nodes of this cluster run elsewhere: start them on their own machines.", Level.WARNING)
         elif not 1 <= wanted <= NODES_MAX or len(words) > 1:
-            self.say(f"How many? ':up 5' brings it to five nodes; up to {NODES_MAX} on one machine.", Level.WARNING)
+            self.say(f"Give the number of nodes to run, such as ':up 5' (at most {NODES_MAX}).", Level.WARNING)
         elif running >= wanted:
-            more = "; ':node stop' or ':node rm' makes them fewer" if running > wanted else ""
-            self.say(f"{running} {'node runs' if running == 1 else 'nodes run'} already{more}.", Level.WARNING)
+            more = "; ':node stop' or ':node rm' reduces the number" if running > wanted else ""
+            self.say(f"{running} {'node is' if running == 1 else 'nodes are'} already running{more}.", Level.WARNING)
         else:
-            starts = resting[: wanted - running]
+            starts = stopped[: wanted - running]
             work = bring_up(self.bridge, starts, wanted - running - len(starts))
             self.run(work, "up", "nodes")
 
     def do_start(self) -> None:
         listed = self.app.view_name in NODE_VIEWS
-        found = self._here("start", gone=True, among=self._to_start(listed=listed))
+        found = self._selected_local("start", gone=True, among=self._to_start(listed=listed))
         for row in found:
             self._run_node("start", row.id)
         if found and listed:
             self.app.lists.unmark()
 
     def _to_start(self, *, listed: bool) -> Sequence[NodeRow]:
-        """The marked or selected nodes. If the selected one runs and only one other does not: that one."""
+        """Return the nodes that the start action applies to, normally the selected ones.
+
+        If the one selected node is already running and exactly one other local node is stopped, return that node
+        instead.
+        """
         rows = node_rows(self.bridge.view)
         found = self.selected() if listed else [row for row in rows if row.id == self.app.views.node]
         gone = [row for row in rows if row.local and row.wish is None and row.state in GONE]
@@ -145,7 +161,7 @@ class Nodes(Controller):
             return found
         if len(gone) == 1:
             return gone
-        self.say(f"{_named(found)} runs already, and {_named(gone)} do not: select the one to start.", Level.WARNING)
+        self.say(f"{_names(found)} is already running; select one of {_names(gone)} to start.", Level.WARNING)
         return []
 
     def _consequences(self, rows: Sequence[NodeRow]) -> Consequences:
@@ -153,69 +169,70 @@ class Nodes(Controller):
         return consequences(self.bridge.view, *rows, moving=moving)
 
     def do_stop(self) -> None:
-        found = self._here("stop", gone=False)
+        found = self._selected_local("stop", gone=False)
         if not found:
             return
         after = self._consequences(found)
         one = len(found) == 1
         ends = "stops cleanly and keeps its data" if one else "stop cleanly and keep their data"
-        text = [f"{_named(found)} {ends}. S starts {_it(found)} again.", *(("", *after.lines) if after.grave else ())]
+        text = [f"{_names(found)} {ends}. S starts {_it(found)} again.", *(("", *after.lines) if after.grave else ())]
         stop = ("s", f"Stop {_it(found)}", lambda: self._run_nodes("stop", found))
-        self.confirm(f"Stop {_named(found)}?", text, stop, danger=after.grave)
+        self.confirm(f"Stop {_names(found)}?", text, stop, danger=after.grave)
 
     def do_kill(self) -> None:
-        found = self._here("kill", gone=False)
+        found = self._selected_local("kill", gone=False)
         if not found:
             return
         after = self._consequences(found)
         whose = fmt.named([f"{row.name} (pid {row.pid})" for row in found])
         one = len(found) == 1
-        keeps, freezes = ("keeps its disk", "its chunks count") if one else ("keep their disks", "their chunks count")
+        keeps, counts = ("keeps its data", "its chunks count") if one else ("keep their data", "their chunks count")
         text = [
-            f"The process{'' if one else 'es'} of {whose} {'ends' if one else 'end'} at once, as in a crash (SIGKILL).",
+            f"The process{'' if one else 'es'} of {whose} will end abruptly, as in a crash (SIGKILL).",
             "",
             *after.lines,
-            f"{_named(found)} {keeps}: S starts {_it(found)} again, and {freezes} at once.",
+            f"{_names(found)} {keeps}: S restarts {_it(found)}, and {counts} again immediately.",
         ]
         kill = partial(self._run_nodes, "kill", found)
         if after.grave:  # data would become unreadable, or the cluster would stop
             self.ask(ask_name(" ".join(row.name for row in found), text, self.glyphs, verb="Kill"), lambda _: kill())
             return
         drain = (f"Drain {_it(found)} instead", partial(self.ask_drain, found, undo=False))
-        self.confirm(f"Kill {_named(found)}?", text, ("k", f"Kill {_it(found)}", kill), ("D", *drain), danger=True)
+        self.confirm(f"Kill {_names(found)}?", text, ("k", f"Kill {_it(found)}", kill), ("D", *drain), danger=True)
 
     def do_restart(self) -> None:
-        found = self._here("restart")
+        found = self._selected_local("restart")
         if not found:
             return
         if len(found) == 1:
             text = [f"{found[0].name} stops cleanly and starts again with its data. It takes a few seconds."]
         else:
-            text = [f"{_named(found)} stop cleanly and start again with their data, one after the other."]
+            text = [f"{_names(found)} stop cleanly and start again with their data, one after the other."]
 
         def restart() -> None:
             self._one_by_one("restart", found, lambda bridge, row: run_node(bridge, "restart", row.id))
 
-        self.confirm(f"Restart {_named(found)}?", text, ("r", f"Restart {_it(found)}", restart))
+        self.confirm(f"Restart {_names(found)}?", text, ("r", f"Restart {_it(found)}", restart))
 
     def do_node_log(self) -> None:
         """Show the log of the node under the cursor."""
         rows = [row for row in node_rows(self.bridge.view) if row.id == self.app.pane.selected_node()]
-        found = self._here("read the log of", among=rows)
+        found = self._selected_local("read the log of", among=rows)
         if found:
             self.run(self._show_log(found[0].id), "log")
         elif not rows:
             self.say("No node is selected.", Level.WARNING)
 
     async def _show_log(self, name: str) -> None:
-        said = await node_log(self.bridge, name)
-        if isinstance(said, str):
-            self.say(f"The log of {name} cannot be read: {said}", Level.ERROR)
+        log = await node_log(self.bridge, name)
+        if isinstance(log, str):
+            self.say(f"The log of {name} cannot be read: {log}", Level.ERROR)
             return
-        lines = [log_line(line) for line in said]
-        dialog = TextDialog(f"Log of {name}", lines, self.glyphs, start="end", again="r reads again")
-        if begun := BEGUN.get():
-            BEGUN.set(begun._replace(key_at=self.app.key_at))  # keys that were pressed meanwhile do no harm to a text
+        lines = [log_line(line) for line in log]
+        dialog = TextDialog(f"Log of {name}", lines, self.glyphs, start="end", again="r reloads")
+        if origin := BEGUN.get():
+            # Open it even if keys were pressed since: it only shows text
+            BEGUN.set(origin._replace(key_at=self.app.key_at))
         self.ask(dialog, lambda _: self.run(self._show_log(name), "log"))
 
     def do_actions(self) -> None:
@@ -226,16 +243,18 @@ class Nodes(Controller):
         if not found:
             return
         items = node_items(found, can_run_nodes=self.bridge.view.can_run_nodes)
-        self.ask(MenuDialog(f"What to do with {_named(found)}", items, self.glyphs), self.app.do)
+        self.ask(MenuDialog(f"What to do with {_names(found)}", items, self.glyphs), self.app.do)
 
     def do_add(self) -> None:
         if not self.edit_unmade(self.app.pane.selected_node()):
             self.open_add(NewNode())
 
     def open_add(self, new: NewNode, trouble: str = "") -> None:
-        """Open the dialog for a new node, filled in with `new`. `trouble`: why adding it failed before."""
+        """Open the dialog for adding a node, prefilled from `new`. `error` is the reason why an earlier attempt
+        failed.
+        """
         if not self.bridge.view.can_run_nodes:
-            self.say("Nodes are added where they run: 'dfs-core invite' prints a line to join with.", Level.WARNING)
+            self.say("Add a node on its own machine, with an invitation from 'dfs-core invite'.", Level.WARNING)
             return
         from dfs_tui.nodes.add_dialog import AddNodeDialog
 
@@ -249,68 +268,82 @@ class Nodes(Controller):
         self.ask(dialog, lambda wanted: self.run(add_node(self.bridge, wanted), "add", "nodes"))
 
     def edit_unmade(self, name: str) -> bool:
-        """Open the dialog of a node that could not be created again, with the reason. False: it is no such node."""
+        """Reopen the add dialog for a node whose creation failed, with its values and the error.
+
+        Returns False if `name` is not such a node, or the dashboard is read-only.
+        """
         failed = self.bridge.view.local.get(name)
         if failed is None or failed.wish is None or self.app.read_only:
             return False
         self.open_add(failed.wish, failed.error)
         return True
 
-    # -- any node of the cluster
+    # -- actions on any node of the cluster
 
     def _members(self, rows: Sequence[NodeRow]) -> list[NodeRow]:
         found = [row for row in rows if row.node]
         if not found:
-            self.say("No node that the cluster knows is selected.", Level.WARNING)
+            self.say("No member of the cluster is selected.", Level.WARNING)
         return found
 
     def _preview(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
-        """Preview a change, then ask. If the key is pressed again meanwhile, only the last preview counts."""
-        self.run(self._find_out(rows, state, ask), "preview", "preview", exclusive=True)
+        """Preview changing `rows` to the member state `state`, then call `ask` with the result to get confirmation.
 
-    async def _find_out(self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]) -> None:
-        found: list[tuple[NodeRow, Found]] = []
+        A new preview cancels one that is still running.
+        """
+        self.run(self._fetch_previews(rows, state, ask), "preview", "preview", exclusive=True)
+
+    async def _fetch_previews(
+        self, rows: Sequence[NodeRow], state: str, ask: Callable[[list[NodeRow], Text], None]
+    ) -> None:
+        found: list[tuple[NodeRow, PreviewOrError]] = []
         for row in rows:
             change = MemberChange(row.node, state=state)
-            would = await self.bridge.answer(self.bridge.source.ask(methodcaller("preview_layout", change)))
-            if isinstance(would, LayoutPreviewed) and would.refused:
-                self.say(f"{row.name} cannot be {state}: {would.refused}", Level.WARNING)
+            result = await self.bridge.answer(self.bridge.source.ask(methodcaller("preview_layout", change)))
+            if isinstance(result, LayoutPreviewed) and result.refused:
+                self.say(f"{row.name} cannot be {state}: {result.refused}", Level.WARNING)
                 return
-            found.append((row, would))
-        ask([row for row, _ in found], self._told(found))
+            found.append((row, result))
+        ask([row for row, _ in found], self._preview_text(found))
 
-    def _told(self, found: Sequence[tuple[NodeRow, Found]]) -> Text:
+    def _preview_text(self, found: Sequence[tuple[NodeRow, PreviewOrError]]) -> Text:
         if len(found) > 1:
             return [
-                *(preview_line(row.name, would) for row, would in found),
-                *self._few_left([row for row, _ in found]),
+                *(preview_line(row.name, result) for row, result in found),
+                *self._remaining_nodes_note([row for row, _ in found]),
             ]
-        would = found[0][1]
-        if isinstance(would, str):
-            return [cell(f"The effect is not known: {fmt.printable(would)}", "warn")]
-        seen = max((sample.repair for sample in self.bridge.picture(self.glyphs).samples), default=0.0)
+        result = found[0][1]
+        if isinstance(result, str):
+            return [cell(f"Could not preview the change: {fmt.printable(result)}", "warn")]
+        repair_rate = max((sample.repair for sample in self.bridge.picture(self.glyphs).samples), default=0.0)
         shares = SHARES_MAX if self.app.size.height >= HEIGHT_FOR_SHARES else 0
-        return list(preview_lines(would, node_names(self.bridge.view), seen, shares))
+        return list(preview_lines(result, node_names(self.bridge.view), repair_rate, shares))
 
-    def _few_left(self, chosen: Sequence[NodeRow]) -> Text:
-        """Each preview is for a single node. For several, only their number is checked."""
+    def _remaining_nodes_note(self, chosen: Sequence[NodeRow]) -> Text:
+        """Return a note for the preview of several nodes, with a warning if too few nodes would remain.
+
+        Each node is previewed on its own, so this count is the only check of their combined effect.
+        """
         left, wanted = self._left_without(chosen), self.bridge.picture(self.glyphs).copies_wanted
         if left >= wanted:
             return [cell("Each figure is for one node alone; together they move more.", "dim")]
         return [cell(f"Only {fmt.plural(left, 'node')} would be left to hold {wanted} copies: too few.", "bad")]
 
     def _left_without(self, chosen: Sequence[NodeRow]) -> int:
-        """How many other nodes can take copies."""
+        """Return how many nodes other than `chosen` can accept copies."""
         ids = {row.id for row in chosen}
         return takers(row for row in node_rows(self.bridge.view) if row.id not in ids)
 
-    # -- emptying
+    # -- draining
 
     def do_drain(self) -> None:
         self.ask_drain(self.selected())
 
     def ask_drain(self, rows: Sequence[NodeRow], *, undo: bool | None = None) -> None:
-        """Preview draining these nodes, or ending it (`undo`), and ask. None: what the key D does."""
+        """Preview draining `rows`, or cancelling their drain if `undo` is true, and ask for confirmation.
+
+        If `undo` is None, toggle: cancel if all the nodes are already draining, and otherwise drain the rest.
+        """
         found = self._members(rows)
         drained = [row for row in found if row.state is NodeState.DRAINING]
         if undo is None:
@@ -319,34 +352,34 @@ class Nodes(Controller):
         if chosen:
             self._preview(chosen, "joined" if undo else "draining", self._ask_undrain if undo else self._ask_drain)
         elif found:
-            said = f"{'is' if len(found) == 1 else 'are'} {'not being drained' if undo else 'being drained already'}"
-            self.say(f"{_named(found)} {said}.", Level.WARNING)
+            message = f"{'is' if len(found) == 1 else 'are'} {'not being drained' if undo else 'already being drained'}"
+            self.say(f"{_names(found)} {message}.", Level.WARNING)
 
-    def _ask_drain(self, rows: list[NodeRow], told: Text) -> None:
-        names, one = _named(rows), len(rows) == 1
+    def _ask_drain(self, rows: list[NodeRow], preview: Text) -> None:
+        names, one = _names(rows), len(rows) == 1
         goes = f"Everything on {names} is copied to the other nodes, then deleted from {'it' if one else 'them'}."
         if one and self._left_without(rows) < self.bridge.picture(self.glyphs).copies_wanted:
-            goes = f"The copies on {names} are given up: there is no other node that could take them."
+            goes = f"The copies on {names} will be dropped: no other node can take them."
         text: Text = [
             goes,
             "",
-            *told,
+            *preview,
             "",
             f"{'Its row shows' if one else 'Their rows show'} the progress, and when "
-            f"{names if one else 'each'} may be removed. D again ends it.",
+            f"{names if one else 'each'} may be removed. Press D again to cancel.",
         ]
         self.confirm(f"Drain {names}?", text, ("d", f"Drain {_it(rows)}", partial(self._drain, rows, undo=False)))
 
-    def _ask_undrain(self, rows: list[NodeRow], told: Text) -> None:
-        names, one = _named(rows), len(rows) == 1
+    def _ask_undrain(self, rows: list[NodeRow], preview: Text) -> None:
+        names, one = _names(rows), len(rows) == 1
         again = "gets chunks again and keeps those it" if one else "get chunks again and keep those they"
-        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *told]
-        self.confirm(f"End draining {names}?", text, ("d", "End it", partial(self._drain, rows, undo=True)))
+        text: Text = [f"{names} {again} still {'holds' if one else 'hold'}.", "", *preview]
+        self.confirm(f"Stop draining {names}?", text, ("d", "Stop draining", partial(self._drain, rows, undo=True)))
 
     def _drain(self, rows: Sequence[NodeRow], *, undo: bool) -> None:
         self._one_by_one("drain", rows, lambda bridge, row: drain_node(bridge, row.node, row.name, undo=undo))
 
-    # -- for ever
+    # -- permanent removal
 
     def do_remove_node(self) -> None:
         chosen = self.selected()
@@ -357,24 +390,24 @@ class Nodes(Controller):
             self._remove_first(self._members(self.selected()))
 
     def _remove_first(self, rows: Sequence[NodeRow]) -> None:
-        """Ask about the first node; after its name was typed, ask about the next one."""
+        """Ask to confirm the removal of the first node in `rows`. Once that is confirmed, continue with the next."""
         if rows:
-            self._preview(rows[:1], "removed", lambda asked, told: self._ask_remove(asked[0], told, rows[1:]))
+            self._preview(rows[:1], "removed", lambda asked, preview: self._ask_remove(asked[0], preview, rows[1:]))
 
-    def _ask_remove(self, row: NodeRow, told: Text, rest: Sequence[NodeRow]) -> None:
+    def _ask_remove(self, row: NodeRow, preview: Text, rest: Sequence[NodeRow]) -> None:
         ends = (
-            "its process ends, and its folder is deleted" if row.local else "its process has to be ended where it runs"
+            "it is stopped, and its data directory is deleted" if row.local else "stop its process on its own machine"
         )
-        text: Text = [f"{row.name} leaves the cluster for ever: {ends}.", "", *told, ""]
+        text: Text = [f"{row.name} leaves the cluster permanently: {ends}.", "", *preview, ""]
         if row.safe:
             text.append(cell(f"It is {SAFE}.", "good"))
         elif row.state is NodeState.DRAINING:
             text.append(f"{', '.join(filter(None, (f'{row.name} is draining', row.note)))}: wait until it is empty.")
         else:
-            text.append("Better: drain it first (D), until its row says that it is empty.")
-        text.append("Refused if the last copies would be lost. This cannot be undone.")
+            text.append("It is safer to drain it first (D) and wait until it is empty.")
+        text.append("This cannot be undone. It is refused if a last copy would be lost.")
         if rest:
-            text.append(f"After it, {_named(rest)} {'is' if len(rest) == 1 else 'are'} asked for.")
+            text.append(f"Next, you will be asked about {_names(rest)}.")
         self.ask(ask_name(row.name, text, self.glyphs), lambda _: self._remove(row, rest))
 
     def _remove(self, row: NodeRow, rest: Sequence[NodeRow]) -> None:
@@ -385,7 +418,7 @@ class Nodes(Controller):
             self.app.lists.unmark()
 
 
-def _named(rows: Sequence[NodeRow]) -> str:
+def _names(rows: Sequence[NodeRow]) -> str:
     return fmt.named([row.name for row in rows])
 
 
@@ -393,91 +426,92 @@ def _it(rows: Sequence[NodeRow]) -> str:
     return "it" if len(rows) == 1 else "them"
 
 
-# -- the work, with the cluster where it began
+# -- background tasks: each stays with the cluster (`bridge`) on which it was started
 
 
 async def run_node(bridge: Bridge, what: str, name: str) -> None:
-    """Start, stop, restart, kill or remove a local node, or forget one that could not be created.
+    """Apply the operation `what` to the local node `name`, and report the result.
 
-    A node that runs elsewhere is only removed, and given by its id.
+    `what` is "start", "stop", "restart", "kill", "remove", or "forget" to discard a node whose creation failed. A
+    remote node can only be removed; `name` is then its node id.
     """
-    acts: dict[str, tuple[Callable[[Supervisor], Awaitable[None]], str, str]] = {
+    operations: dict[str, tuple[Callable[[Supervisor], Awaitable[None]], str, str]] = {
         "start": (lambda nodes: nodes.start(name), f"Started {name}", f"{name} did not start"),
         "stop": (lambda nodes: nodes.stop(name), f"Stopped {name}", f"{name} did not stop"),
         "restart": (lambda nodes: nodes.restart(name), f"Restarted {name}", f"{name} was not restarted"),
         "kill": (lambda nodes: nodes.kill(name), f"Killed {name}; S starts it again", f"{name} was not killed"),
-        "remove": (lambda nodes: nodes.remove(name), f"Removed {name} for ever", f"{name} was not removed"),
-        "forget": (lambda nodes: nodes.remove(name), f"Forgot {name}: it was never created", f"{name} is kept"),
+        "remove": (lambda nodes: nodes.remove(name), f"Removed {name} permanently", f"{name} was not removed"),
+        "forget": (lambda nodes: nodes.remove(name), f"Discarded {name}: it was never created", f"{name} was kept"),
     }
-    act, done, trouble = acts[what]
-    with bridge.doing(f":node {'remove' if what == 'forget' else what} {name}", trouble) as doing:
+    operation, done, error_prefix = operations[what]
+    with bridge.doing(f":node {'remove' if what == 'forget' else what} {name}", error_prefix) as doing:
         if what == "remove" and len(name) == NODE_ID_LENGTH:
             await bridge.source.ask(lambda client: client.remove_member(name))
         else:
-            await bridge.source.manage(act)
+            await bridge.source.manage(operation)
         doing.said = done
 
 
 async def freeze_node(bridge: Bridge, name: str, pid: int, for_s: float) -> None:
-    """Freeze a local node's process for a while. It continues at once if this is cancelled."""
+    """Suspend a local node's process for `for_s` seconds. It resumes immediately if this task is cancelled."""
     bridge.note(Level.WARNING, f"{name} is frozen for {for_s:.0f} s (SIGSTOP)")
     line = f"kill -STOP {pid}; sleep {for_s:.0f}; kill -CONT {pid}  # {name}"
     with bridge.doing(line, f"{name} was not frozen") as doing:
         await bridge.source.manage(lambda nodes: nodes.freeze(name, for_s))
-        doing.said = f"{name} continues"
+        doing.said = f"{name} has resumed"
 
 
 async def drain_node(bridge: Bridge, node: str, name: str, *, undo: bool) -> None:
-    """Drain a node, wherever it runs, or end the draining (`undo`)."""
+    """Start draining a local or remote node, or cancel its drain if `undo` is true."""
     change = MemberChange(node, state="joined" if undo else "draining")
-    trouble = f"{name} is {'still draining' if undo else 'not draining'}"
-    with bridge.doing(f":node {'undrain' if undo else 'drain'} {name}", trouble) as doing:
+    error_prefix = f"{name} is {'still draining' if undo else 'not draining'}"
+    with bridge.doing(f":node {'undrain' if undo else 'drain'} {name}", error_prefix) as doing:
         await bridge.source.ask(lambda client: client.change_layout(change))
         doing.said = f"{name} {'is no longer draining' if undo else 'is draining: its chunks move to the others'}"
 
 
 async def propose_node(bridge: Bridge, new: NewNode) -> NodeProposal | str:
-    """Preview adding this node, with everything that is wrong; a text says why there is no preview."""
+    """Preview adding the node `new`. Return the proposal with any problems found, or an error message if that fails."""
     return await bridge.answer(bridge.source.manage(lambda nodes: nodes.propose(new)))
 
 
 async def add_node(bridge: Bridge, wanted: AddRequested) -> None:
-    """Create, join and start a local node. Its row shows the progress, or why it failed."""
+    """Create a local node, join it to the cluster and start it. Its row shows the progress, or the error."""
     bridge.note(Level.INFO, f"Adding {wanted.new.name or 'a node'} ...")
     with bridge.doing(wanted.line, "no node was added") as doing:
         doing.outcome = await bridge.source.manage(lambda nodes: nodes.add(wanted.new))
         doing.said = f"Added {doing.outcome}"
 
 
-async def bring_up(bridge: Bridge, resting: Sequence[str], new: int) -> None:
-    """Start the stopped nodes, then add new ones, one after the other. Stops at the first failure."""
-    bridge.note(Level.INFO, f"Starting nodes: {_counted(resting, new)} ...")
+async def bring_up(bridge: Bridge, stopped: Sequence[str], new: int) -> None:
+    """Start the nodes named in `stopped`, then add `new` more nodes, one at a time. Stops at the first failure."""
+    bridge.note(Level.INFO, f"Starting nodes: {_describe_bring_up(stopped, new)} ...")
     done: list[str] = []
 
     async def start(nodes: Supervisor) -> None:
-        for name in resting:
+        for name in stopped:
             await nodes.start(name)
             done.append(name)
         for _ in range(new):
             done.append(await nodes.add(NewNode()))
             bridge.note(Level.INFO, f"Added {done[-1]}")
 
-    again = "Say how many nodes are to run: :up 3"
-    with bridge.doing(f":up, {_counted(resting, new)}", "not all nodes are up", again) as doing:
+    advice = "Give the number of nodes to run, such as :up 3"
+    with bridge.doing(f":up, {_describe_bring_up(stopped, new)}", "not all nodes are up", advice) as doing:
         try:
             await bridge.source.manage(start)
         except SourceError as error:
             raise SourceError(f"{', '.join(done)} up, then: {error}" if done else str(error)) from error
-        doing.said = f"{', '.join(done)} {'runs' if len(done) == 1 else 'run'} now"
+        doing.said = f"{', '.join(done)} {'is' if len(done) == 1 else 'are'} now running"
 
 
 async def node_log(bridge: Bridge, name: str) -> tuple[str, ...] | str:
-    """The last lines of a node's own log, or why they cannot be read."""
+    """Return the last lines of a local node's log file, or an error message if it cannot be read."""
     return await bridge.answer(bridge.source.manage(lambda nodes: nodes.log(name, LOG_LINES)))
 
 
 async def list_operators(bridge: Bridge) -> None:
-    """Ask for the operators. The answer is an event; without one, the last ones stay."""
+    """Fetch the list of operators and post it as an `OperatorsListed` event. On failure, the previous list is kept."""
 
     async def named(client: Client) -> tuple[OperatorStatus, ...]:
         found, peers = await client.operators(), await client.peers()
@@ -488,7 +522,7 @@ async def list_operators(bridge: Bridge) -> None:
         bridge.receive(OperatorsListed(await bridge.source.ask(named)))
 
 
-def _counted(resting: Sequence[str], new: int) -> str:
-    parts = [f"start {', '.join(resting)}"] if resting else []
+def _describe_bring_up(stopped: Sequence[str], new: int) -> str:
+    parts = [f"start {', '.join(stopped)}"] if stopped else []
     parts += [f"add {fmt.plural(new, 'node')}"] if new else []
     return " and ".join(parts)

@@ -1,7 +1,8 @@
-"""The dialog for a new local node: name, folder, port, space and cluster.
+"""The dialog for adding a local node, with fields for its name, data directory, port, capacity and invitation.
 
-Empty fields show the value that will be chosen, so enter alone adds another node like the others. Input is checked
-while it is typed, by the code that will create the node, and the dialog shows the equivalent command.
+An empty field shows the default that will be used, so pressing enter right away adds another node like the existing
+ones. The input is validated as it is typed, by the same code that will create the node. The dialog also shows the
+equivalent shell command.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ from dfs_tui.widgets.text_lines import Lines
 
 WIDTH = 68
 LABELS = {"name": "name", "folder": "folder", "port": "port", "capacity": "offers", "invitation": "joins"}
-_ABOUT = {
-    "name": "its name, and that of its folder",
-    "folder": "for its data and its log; tab completes",
-    "port": "the port for the other nodes",
+_FIELD_HELP = {
+    "name": "the name of the node and of its data directory",
+    "folder": "the directory for its data and its log; tab completes",
+    "port": "the port that other nodes connect to",
     "capacity": "how much of the disk it may use, like 500G",
-    "invitation": "a line that 'dfs-core invite' printed in this cluster",
+    "invitation": "an invitation to this cluster, from 'dfs-core invite'",
 }
-Propose = Callable[[NewNode], Awaitable[NodeProposal | str]]  # a text says why there is no proposal
+Propose = Callable[[NewNode], Awaitable[NodeProposal | str]]  # returns a proposal or an error message
 
 
 class NextPathInput(PathInput):
-    """Tab completes a path; if there is nothing to complete, it goes to the next field."""
+    """A path field in which tab completes the path, or moves to the next field if there is nothing to complete."""
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("tab", "complete_or_next", show=False)]
 
@@ -45,7 +46,7 @@ class NextPathInput(PathInput):
         self._completed = value
 
     def action_complete_or_next(self) -> None:
-        """Handle the tab key."""
+        """Complete the path, or move to the next field if it is empty or unchanged since the last completion."""
         if self.value.strip() in ("", self._completed):
             self.screen.focus_next()
         else:
@@ -57,10 +58,10 @@ class NextPathInput(PathInput):
 
 
 class AddNodeDialog(Dialog[AddRequested]):
-    """Returns the node to add, once nothing is wrong with it."""
+    """The form for adding a local node. It closes with an `AddRequested` only once all fields are valid."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
-        Binding("enter", "submit", show=False),  # a key pressed before a field had the focus
+        Binding("enter", "submit", show=False),  # for an enter that arrives before any field has the focus
         Binding("down", "app.focus_next", show=False),
         Binding("up", "app.focus_previous", show=False),
     ]
@@ -68,14 +69,16 @@ class AddNodeDialog(Dialog[AddRequested]):
     def __init__(
         self, new: NewNode, *, propose: Propose, list_folder: ListFolder, glyphs: Glyphs, trouble: str = ""
     ) -> None:
-        """`new`: initial values of the fields. `trouble`: why an earlier try with them failed."""
+        """`new` holds the initial values of the fields. `error` is the reason why an earlier attempt with them
+        failed.
+        """
         super().__init__(glyphs)
         self._replaces = new.replaces
         self._propose = propose
-        self._trouble = trouble
+        self._error = trouble
         self._proposal: NodeProposal | None = None
         self._choices: Sequence[str] = ()
-        self._said = ""  # why the input cannot be checked
+        self._check_error = ""  # why the last validation could not be run
         self._submitted = self._checking = False
         self.command = ""  # the equivalent command, as it is shown
         values = fields_of(new)
@@ -101,7 +104,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         self._draw()
         self._check()
 
-    # -- what happens to it
+    # -- events
 
     def on_input_changed(self, event: Input.Changed) -> None:
         event.stop()
@@ -116,7 +119,7 @@ class AddNodeDialog(Dialog[AddRequested]):
 
     def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
         message.stop()
-        is_invitation = message.field is self._fields["invitation"]  # a mail program may have broken it into lines
+        is_invitation = message.field is self._fields["invitation"]  # an email client may have wrapped it
         message.field.take_text("".join(message.text.split()) if is_invitation else message.text)
 
     def on_descendant_focus(self) -> None:
@@ -128,7 +131,7 @@ class AddNodeDialog(Dialog[AddRequested]):
         self.action_submit()
 
     def action_submit(self) -> None:
-        """Handle the enter key."""
+        """Validate the input, and close the dialog with the new node if it is valid."""
         self._submitted = True
         self._check()
 
@@ -138,66 +141,81 @@ class AddNodeDialog(Dialog[AddRequested]):
     def _check(self) -> None:
         self._checking = True
         # Pass the function, not its coroutine: a worker that is replaced before it starts would never await it.
-        self.run_worker(self._ask, group="check", exclusive=True, exit_on_error=False)  # type: ignore[arg-type]
+        self.run_worker(self._validate, group="check", exclusive=True, exit_on_error=False)  # type: ignore[arg-type]
 
-    async def _ask(self) -> None:
-        """Check whether the node can be created. Fields that cannot be read are left out."""
-        new, unread = self._read()
+    async def _validate(self) -> None:
+        """Validate the form by requesting a proposal, and close the dialog if it was submitted and has no errors.
+
+        Fields that cannot be parsed are sent as empty, and reported as errors.
+        """
+        new, parse_errors = self._read()
         found = await self._propose(new)
         self._checking = False
         if isinstance(found, str):
-            self._proposal, self._said = None, found
+            self._proposal, self._check_error = None, found
         else:
-            self._proposal, self._said = found, ""
-        if self._submitted and not self._wrong(unread):
+            self._proposal, self._check_error = found, ""
+        if self._submitted and not self._errors(parse_errors):
             assert self._proposal is not None
             self.dismiss(AddRequested(new, command_line(new, self._proposal.root)))
             return
         self._submitted = False
         self._draw()
 
-    def _wrong(self, unread: dict[str, str]) -> dict[str, str]:
-        told = dict(self._proposal.troubles) if self._proposal is not None else {"": self._said or "checking ..."}
-        return {**told, **unread}
+    def _errors(self, parse_errors: dict[str, str]) -> dict[str, str]:
+        problems = (
+            dict(self._proposal.troubles) if self._proposal is not None else {"": self._check_error or "checking ..."}
+        )
+        return {**problems, **parse_errors}
 
     # -- drawing
 
     def _draw(self) -> None:
-        new, unread = self._read()
-        wrong = self._wrong(unread) if not self._checking or unread else dict(unread)
-        self._show_chosen(new)
+        new, parse_errors = self._read()
+        errors = self._errors(parse_errors) if not self._checking or parse_errors else dict(parse_errors)
+        self._show_defaults(new)
         for name, row in self._rows.items():
-            row.set_class(name in wrong, "-wrong")
-        head = [cell(line, "bad") for line in fmt.wrap(f"{self.glyphs.down} {self._trouble}", WIDTH)]
-        self._about.display = bool(self._trouble)
+            row.set_class(name in errors, "-wrong")
+        head = [cell(line, "bad") for line in fmt.wrap(f"{self.glyphs.down} {self._error}", WIDTH)]
+        self._about.display = bool(self._error)
         self._about.set_lines([*head, ()])
         root = self._proposal.root if self._proposal is not None else ""
         self.command = command_line(new, root)
         command = [cell(line, "accent") for line in folded(self.command, WIDTH)]
-        enter = [] if wrong else [("enter", "Add it")]
+        enter = [] if errors else [("enter", "Add it")]
         keys = self.buttons([*enter, ("tab", "next field"), ("esc", "Cancel")])
-        self._below.set_lines([(), *self._words(wrong), (), cell("The same in a shell:", "dim"), *command, (), keys])
+        self._below.set_lines(
+            [(), *self._help_lines(errors), (), cell("Equivalent command:", "dim"), *command, (), keys]
+        )
 
-    def _words(self, wrong: dict[str, str]) -> list[Cell]:
-        """What is wrong with the focused field, else with another one; else what the field means."""
+    def _help_lines(self, errors: dict[str, str]) -> list[Cell]:
+        """Return the lines below the form.
+
+        These are the first that apply of: path completions, the focused field's error, another field's error, and help
+        for the focused field.
+        """
         if self._choices:
             return choice_lines(self._choices, self.size.width - MARGIN, self.glyphs)
-        here = next((name for name, field in self._fields.items() if field is self.focused), FIELDS[0])
-        field = here if here in wrong else next(iter(wrong), None)
+        current = next((name for name, field in self._fields.items() if field is self.focused), FIELDS[0])
+        field = current if current in errors else next(iter(errors), None)
         if field is None:
-            return [self._too_much() if here == "capacity" and self._too_much() else cell(_ABOUT[here], "dim")]
-        label = f"{LABELS[field]}: " if field and field != here else ""
-        lines = fmt.wrap(f"{self.glyphs.down} {label}{fmt.printable(wrong[field])}", WIDTH)
+            return [
+                self._capacity_warning()
+                if current == "capacity" and self._capacity_warning()
+                else cell(_FIELD_HELP[current], "dim")
+            ]
+        label = f"{LABELS[field]}: " if field and field != current else ""
+        lines = fmt.wrap(f"{self.glyphs.down} {label}{fmt.printable(errors[field])}", WIDTH)
         return [cell(line, "warn") for line in lines]
 
-    def _too_much(self) -> Cell:
+    def _capacity_warning(self) -> Cell:
         found = self._proposal
         if found is None or not 0 <= found.free_bytes < found.chosen.capacity_bytes:
             return ()
-        return cell(f"{self.glyphs.attention} only {fmt.size(found.free_bytes)} are free there now", "warn")
+        return cell(f"{self.glyphs.attention} only {fmt.size(found.free_bytes)} are free on that disk", "warn")
 
-    def _show_chosen(self, new: NewNode) -> None:
-        """Show the chosen values in the empty fields."""
+    def _show_defaults(self, new: NewNode) -> None:
+        """Show the proposed default values as placeholders in the empty fields."""
         found = self._proposal
         if found is None:
             return
@@ -208,7 +226,7 @@ class AddNodeDialog(Dialog[AddRequested]):
             "name": chosen.name,
             "folder": fmt.clip_middle(fmt.printable(folder), WIDTH - 10, self.glyphs.ellipsis),
             "port": str(chosen.port),
-            "capacity": f"what is free{free}",
+            "capacity": f"all free space{free}",
             "invitation": "this cluster, without an invitation",
         }
         for name, text in shown.items():

@@ -1,7 +1,7 @@
-"""The fields of a new node: reading them, and the equivalent `dfs-core local add` command.
+"""Parse the form fields for a new node, and build the equivalent `dfs-core local add` command.
 
-The command works in a shell and contains only values that differ from the defaults. An invitation is a secret, so the
-command reads it from standard input.
+The command can be pasted into a shell, and contains only the values that differ from the defaults. An invitation is a
+secret, so the command reads it from standard input.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ _UNITS = ((1 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K"))
 
 
 def read_fields(typed: Mapping[str, str], replaces: str = "") -> tuple[NewNode, dict[str, str]]:
-    """The new node from the typed fields, and errors by field."""
+    """Parse the typed field values. Return the new node, and a dict of error messages by field name."""
     text = {name: typed.get(name, "").strip() for name in FIELDS}
-    troubles = {}
+    errors = {}
     port = int(text["port"]) if text["port"].isascii() and text["port"].isdecimal() else 0
     if text["port"] and not port:
-        troubles["port"] = "a port is a number, like 7421"
+        errors["port"] = "the port must be a number, like 7421"
     capacity = size_of(text["capacity"]) if text["capacity"] else 0
     if capacity is None or (text["capacity"] and not capacity):
-        troubles["capacity"] = "a size is a number and a unit, like 500G or 1.5T"
+        errors["capacity"] = "the size must be a number and a unit, like 500G or 1.5T"
     new = NewNode(text["name"], text["folder"], port, capacity or 0, text["invitation"], replaces)
-    return new, troubles
+    return new, errors
 
 
 def fields_of(new: NewNode) -> dict[str, str]:
-    """The node as texts for the fields."""
+    """Return the text for each form field of `new`. This is the inverse of `read_fields`."""
     return {
         "name": new.name,
         "folder": new.folder,
@@ -47,7 +47,7 @@ def fields_of(new: NewNode) -> dict[str, str]:
 
 
 def size_words(size_bytes: int) -> str:
-    """An exact size that the command line can read."""
+    """Format a size exactly, without rounding, in the syntax of the command line (such as "500G")."""
     for unit, letter in _UNITS:
         if size_bytes and size_bytes % unit == 0:
             return f"{size_bytes // unit}{letter}"
@@ -55,7 +55,9 @@ def size_words(size_bytes: int) -> str:
 
 
 def command_line(new: NewNode, root: str = "") -> str:
-    """The command that creates this node in the cluster below `root` (empty: the user's own)."""
+    """Return the shell command that creates `new` in the local cluster at `root`, or the user's default one if
+    empty.
+    """
     words = ["dfs-core", "local", "add"]
     options = (
         ("--name", new.name),
@@ -71,7 +73,7 @@ def command_line(new: NewNode, root: str = "") -> str:
 
 
 def folded(command: str, width: int) -> list[str]:
-    """Wrap a command to `width` letters without shortening it, between options if possible."""
+    """Wrap a command into lines of at most `width` characters, breaking between options where possible."""
     lines: list[str] = []
     for part in command.replace(" --", "\n--").split("\n"):
         text = printable(part)
@@ -84,27 +86,27 @@ def folded(command: str, width: int) -> list[str]:
 
 
 def read_words(words: Sequence[str]) -> NewNode | str:
-    """Parse the words after `:node add`; a text says what is wrong."""
+    """Parse the arguments of `:node add`. Return the new node, or an error message."""
     typed: dict[str, str] = {}
     left = list(words)
     while left:
         word = left.pop(0)
         name = word.removeprefix("--") if word.startswith("--") else "name"
         if name in ("join", "invitation"):
-            return "An invitation is a secret and the history keeps lines: enter it in the dialog of 'node add'."
+            return "An invitation is secret and would stay in the history: enter it in the 'node add' dialog."
         if name not in FIELDS or name in typed:
-            return f"What is '{word}'? {USAGE}"
+            return f"Unexpected '{word}': {USAGE}"
         if word.startswith("--") and not left:
-            return f"What follows '{word}'? {USAGE}"
+            return f"'{word}' needs a value: {USAGE}"
         typed[name] = left.pop(0) if word.startswith("--") else word
-    new, troubles = read_fields(typed)
-    for said in troubles.values():
-        return f"{said[0].upper()}{said[1:]}."
+    new, errors = read_fields(typed)
+    for message in errors.values():
+        return f"{message[0].upper()}{message[1:]}."
     return new
 
 
 class AddRequested(msgspec.Struct, frozen=True):
-    """The dialog for a new node was confirmed. `line` is the equivalent command."""
+    """The result of the add-node dialog: the node to create, and the equivalent shell command in `line`."""
 
     new: NewNode
     line: str

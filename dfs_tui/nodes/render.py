@@ -1,4 +1,4 @@
-"""Rows, details and questions about nodes."""
+"""Render the node table, the details of a node, and the texts of the dialogs that confirm actions on nodes."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ NODE_COLUMNS = (
     Column("node", "NODE", 8),
     Column("state", "STATE", 10),
     Column("address", "ADDRESS", 18, flex=1, priority=1),
-    Column("chunks", "CHUNKS ", 8, align="right"),  # the last cell is for an arrow
+    Column("chunks", "CHUNKS ", 8, align="right"),  # the last cell is for the trend arrow
     Column("bytes", "BYTES", 9, align="right"),
     Column("free", "FREE", 9, align="right", priority=6),
     Column("peers", "PEERS", 6, align="right", priority=2),
@@ -33,7 +33,7 @@ NODE_COLUMNS = (
     Column("up", "UP FOR", 9, align="right", priority=5),
     Column("pid", "PID", 7, align="right", priority=7),
 )
-# With the full width, the load and rates are shown as well: at 120 columns, all before the role.
+# The full-width table adds load and rates. At 120 terminal columns, everything before the role fits.
 NODE_COLUMNS_WIDE = (
     *NODE_COLUMNS[:2],
     Column("address", "ADDRESS", 15, flex=1, priority=1),
@@ -48,7 +48,7 @@ NODE_COLUMNS_WIDE = (
     Column("up", "UP FOR", 9, align="right", priority=11),
     Column("pid", "PID", 7, align="right", priority=12),
 )
-STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of its glyph, and its tone
+STATES: dict[NodeState, tuple[str, Tone]] = {  # the name of the state's glyph, and its tone
     NodeState.UP: ("up", "good"),
     NodeState.STARTING: ("starting", "accent"),
     NodeState.STOPPING: ("leaving", "warn"),
@@ -72,48 +72,49 @@ def _state(state: NodeState, glyphs: Glyphs) -> Span:
 def node_cells(
     row: NodeRow, glyphs: Glyphs, moved: Moved | None = None, *, changeable: bool = True, way: int = 0
 ) -> Row:
-    """One row of the node table. For a node that does not answer, the reason is in place of its address and numbers.
+    """Return the cells of one row of the node table.
 
-    `way`: the arrow beside its number of chunks.
+    If the node has a note, such as why it does not respond, that replaces the numbers after its address. `trend` is the
+    direction of the arrow next to its chunk count.
     """
     chunks = fmt.count(row.chunks) if row.chunks >= 0 else glyphs.dash
-    quiet: Tone = "dim" if row.stale or row.state in GONE else ""
+    row_tone: Tone = "dim" if row.stale or row.state in GONE else ""
     state, tone = _state(row.state, glyphs)
-    peers_tone: Tone = quiet or ("warn" if 0 <= row.peers_up < row.peers else "")
+    peers_tone: Tone = row_tone or ("warn" if 0 <= row.peers_up < row.peers else "")
     return {
         "node": (
-            (fmt.printable(row.name), quiet or "strong"),
-            (f" {glyphs.leader}" if row.leader else "", quiet or "accent"),
+            (fmt.printable(row.name), row_tone or "strong"),
+            (f" {glyphs.leader}" if row.leader else "", row_tone or "accent"),
         ),
-        "=id": cell(row.node),  # for filters
+        "=id": cell(row.node),  # not shown, but filters can match it
         "state": ((state, "dim" if row.stale else tone),),
-        **_address(row, quiet, changeable=changeable),
-        "chunks": ((chunks, quiet), (glyphs.way(way), "accent")),
+        **_address(row, row_tone, changeable=changeable),
+        "chunks": ((chunks, row_tone), (glyphs.way(way), "accent")),
         "=chunks": cell(chunks),
-        "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, quiet),
-        "free": cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, quiet or "dim"),
+        "bytes": cell(fmt.size(row.size_bytes) if row.size_bytes >= 0 else glyphs.dash, row_tone),
+        "free": cell(fmt.size(row.free_bytes) if row.free_bytes > 0 else glyphs.dash, row_tone or "dim"),
         "peers": cell(f"{row.peers_up}/{row.peers}" if row.peers >= 0 else glyphs.dash, peers_tone),
-        "role": cell("leader" if row.leader else row.role, quiet or "dim"),
-        **_speed(row, moved, glyphs, quiet),
-        "up": cell(fmt.age(row.up_s) if row.up_s > 0 and row.state not in GONE else glyphs.dash, quiet or "dim"),
+        "role": cell("leader" if row.leader else row.role, row_tone or "dim"),
+        **_speed(row, moved, glyphs, row_tone),
+        "up": cell(fmt.age(row.up_s) if row.up_s > 0 and row.state not in GONE else glyphs.dash, row_tone or "dim"),
         "pid": cell(str(row.pid) if row.pid and row.state not in GONE else glyphs.dash, "dim"),
-        "cpu": _share(row.load.processor, glyphs, quiet),
-        "memory": _share(row.load.memory, glyphs, quiet),
-        "disk": _share(row.load.disk, glyphs, quiet),
+        "cpu": _share(row.load.processor, glyphs, row_tone),
+        "memory": _share(row.load.memory, glyphs, row_tone),
+        "disk": _share(row.load.disk, glyphs, row_tone),
     }
 
 
-def _share(percent: int, glyphs: Glyphs, quiet: Tone) -> Cell:
-    return cell(f"{percent}%", quiet) if percent >= 0 else cell(glyphs.dash, "dim")
+def _share(percent: int, glyphs: Glyphs, row_tone: Tone) -> Cell:
+    return cell(f"{percent}%", row_tone) if percent >= 0 else cell(glyphs.dash, "dim")
 
 
-def _speed(row: NodeRow, moved: Moved | None, glyphs: Glyphs, quiet: Tone) -> Row:
-    if moved is None or row.stale or row.state in GONE:
+def _speed(row: NodeRow, rates: Moved | None, glyphs: Glyphs, row_tone: Tone) -> Row:
+    if rates is None or row.stale or row.state in GONE:
         return dict.fromkeys(("taken", "handed", "rtt"), cell(glyphs.dash, "dim"))
     return {
-        "taken": _rate(moved.taken.per_s),
-        "handed": _rate(moved.handed.per_s),
-        "rtt": cell(fmt.milliseconds(moved.rtt_ms) or glyphs.dash, quiet),
+        "taken": _rate(rates.taken.per_s),
+        "handed": _rate(rates.handed.per_s),
+        "rtt": cell(fmt.milliseconds(rates.rtt_ms) or glyphs.dash, row_tone),
     }
 
 
@@ -121,68 +122,75 @@ def _rate(per_s: float) -> Cell:
     return cell(fmt.size_short(round(per_s)), "accent" if per_s >= 1 else "dim")
 
 
-def _address(row: NodeRow, quiet: Tone, *, changeable: bool) -> Row:
-    """If no node answers, the last numbers stay, because the reason is shown above the table."""
+def _address(row: NodeRow, row_tone: Tone, *, changeable: bool) -> Row:
+    """Return the address cell, followed by the node's note if it has one, which then covers the rest of the row.
+
+    If the whole cluster is unreachable, the row keeps its last numbers instead, because the reason is shown above the
+    table.
+    """
     address = fmt.printable(row.address)
     if not row.note or (row.stale and row.chunks >= 0):
-        return {"address": cell(address, quiet)}
+        return {"address": cell(address, row_tone)}
     tone: Tone = "dim" if row.stale else "good" if row.safe else "warn"
-    said = row.note + ("; S starts it again" if row.local and row.state is NodeState.FAILED and changeable else "")
-    return {">address": ((f"{address}  " if address else "", "dim"), (fmt.printable(said), tone))}
+    text = row.note + ("; S starts it again" if row.local and row.state is NodeState.FAILED and changeable else "")
+    return {">address": ((f"{address}  " if address else "", "dim"), (fmt.printable(text), tone))}
 
 
-_BAR = 16
+_BAR_WIDTH = 16
 _WIDTH = 62
 
 
-def node_detail(row: NodeRow, picture: ViewModel, load: str = "") -> list[Cell]:
-    """Lines with name and value. Unknown values are left out. `load`: that of its machine, if no graph shows it."""
-    glyphs = picture.glyphs
-    report = next((t.report for t in picture.view.reports.values() if t.report.node == row.node), None)
+def node_detail(row: NodeRow, view_model: ViewModel, load: str = "") -> list[Cell]:
+    """Return the detail panel of a node as lines of name and value, leaving out unknown values.
+
+    `load` is a summary of its machine's load, for when no graph shows it.
+    """
+    glyphs = view_model.glyphs
+    report = next((t.report for t in view_model.view.reports.values() if t.report.node == row.node), None)
     lines: list[Cell] = [(("state     ", "dim"), _state(row.state, glyphs))]
     if row.wish is not None:
         why = fmt.wrap(row.note.removeprefix(EDITS), _WIDTH)
         lines += [(("          ", ""), (line, "warn")) for line in why]
     elif row.note:
         lines.append((("          ", ""), (fmt.printable(row.note), "good" if row.safe else "warn")))
-    lines += _what_next(row) if picture.changeable else []
-    lines += _fact("load", load)
+    lines += _action_hints(row) if view_model.changeable else []
+    lines += _detail_line("load", load)
     if row.capacity_bytes > 0 and row.size_bytes >= 0:
-        used = charts.bar(row.size_bytes / row.capacity_bytes, _BAR, glyphs)
-        said = f"  {fmt.size(row.size_bytes)} of {fmt.size(row.capacity_bytes)}, {fmt.size(row.free_bytes)} free"
-        lines.append((("used      ", "dim"), *used, (said, "")))
+        used = charts.bar(row.size_bytes / row.capacity_bytes, _BAR_WIDTH, glyphs)
+        text = f"  {fmt.size(row.size_bytes)} of {fmt.size(row.capacity_bytes)}, {fmt.size(row.free_bytes)} free"
+        lines.append((("used      ", "dim"), *used, (text, "")))
     if row.chunks >= 0:
-        lines += _fact("chunks", fmt.count(row.chunks))
-    lines += _fact("role", f"{row.role}{', leads the log' if row.leader else ''}")
-    lines += _fact("address", row.address)
+        lines += _detail_line("chunks", fmt.count(row.chunks))
+    lines += _detail_line("role", f"{row.role}{', Raft leader' if row.leader else ''}")
+    lines += _detail_line("address", row.address)
     if row.pid and row.state not in GONE:
-        lines += _fact("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
-    lines += _fact("version", row.version)
-    lines += _fact("node id", row.node)
-    lines += _fact("gateway", ", ".join(row.gateways))
-    return lines + (_own_words(report) if report is not None else [])
+        lines += _detail_line("process", f"{row.pid}, up for {fmt.duration(row.up_s)}" if row.up_s else str(row.pid))
+    lines += _detail_line("version", row.version)
+    lines += _detail_line("node id", row.node)
+    lines += _detail_line("gateway", ", ".join(row.gateways))
+    return lines + (_report_lines(report) if report is not None else [])
 
 
-def _fact(name: str, value: str) -> list[Cell]:
+def _detail_line(name: str, value: str) -> list[Cell]:
     return [((f"{name:<10}", "dim"), (fmt.printable(value), ""))] if value else []
 
 
-def _own_words(report: NodeStatus) -> list[Cell]:
-    lines = _fact("stored", f"{fmt.size(report.stored_bytes)} received since it started")
-    lines += _fact("served", f"{fmt.size(report.served_bytes)} sent since it started")
+def _report_lines(report: NodeStatus) -> list[Cell]:
+    lines = _detail_line("stored", f"{fmt.size(report.stored_bytes)} received since it started")
+    lines += _detail_line("served", f"{fmt.size(report.served_bytes)} sent since it started")
     if report.resync_length:
-        lines += _fact("resync", f"{fmt.plural(report.resync_length, 'chunk')} to check")
+        lines += _detail_line("resync", f"{fmt.plural(report.resync_length, 'chunk')} to check")
     if report.damaged:
-        lines.append((("damaged   ", "dim"), (f"{fmt.plural(report.damaged, 'chunk')} set aside", "warn")))
+        lines.append((("damaged   ", "dim"), (f"{fmt.plural(report.damaged, 'chunk')} quarantined", "warn")))
     return lines
 
 
-def _what_next(row: NodeRow) -> list[Cell]:
+def _action_hints(row: NodeRow) -> list[Cell]:
     if not row.local:
         return []
     if row.wish is not None:
-        edits, forgets = " edits it and tries again, ", " forgets it"
-        return [(("          ", ""), ("a", "accent"), (edits, "dim"), ("ctrl+d", "accent"), (forgets, "dim"))]
+        edits, discards = " edits it and tries again, ", " discards it"
+        return [(("          ", ""), ("a", "accent"), (edits, "dim"), ("ctrl+d", "accent"), (discards, "dim"))]
     if row.state in GONE:
         return [(("          ", ""), ("S", "accent"), (" starts it", "dim"))]
     stops, kills = " stops it cleanly, ", " kills it as a crash would"
@@ -199,9 +207,10 @@ def preview_lines(
     seen_bytes_s: float = 0.0,
     shares_max: int = SHARES_MAX,
 ) -> list[Cell]:
-    """The effects of a change. `seen_bytes_s`: the rate of recent copies, for an estimate of the time.
+    """Return the lines that describe the effects of a previewed layout change.
 
-    `shares_max`: how many nodes are listed with what they would store.
+    `recent_bytes_s` is the recent repair rate, used to estimate the duration. `shares_max` limits how many nodes are
+    listed with the amount that they would store.
     """
     effects = effects_of(found)
     if found.moved_bytes and seen_bytes_s > 0:
@@ -217,15 +226,15 @@ def preview_lines(
 
 
 def preview_line(name: str, found: LayoutPreviewed | str) -> Cell:
-    """The effects for one of several nodes, in one line."""
+    """Summarise a previewed layout change for one node in a single line. `found` is the preview or an error message."""
     shown = fmt.clip(fmt.printable(name), _EFFECT_WIDTH - 1, ".")
     if isinstance(found, str):
-        return _effect(shown, f"not known: {fmt.printable(found)}", "warn")
+        return _effect(shown, f"no preview: {fmt.printable(found)}", "warn")
     moves = f"moves {fmt.plural(found.moved_chunks, 'copy', 'copies')}, {fmt.size(found.moved_bytes)}"
     if found.lost_chunks:
         return _effect(shown, f"{moves}; {fmt.plural(found.lost_chunks, 'chunk')} would have no copy left", "bad")
     if found.at_risk_chunks:
-        return _effect(shown, f"{moves}; {fmt.plural(found.at_risk_chunks, 'chunk')} at risk meanwhile", "warn")
+        return _effect(shown, f"{moves}; {fmt.plural(found.at_risk_chunks, 'chunk')} temporarily at risk", "warn")
     return _effect(shown, f"{moves}; nothing at risk")
 
 
@@ -237,43 +246,46 @@ _LOG_TONES: dict[str, Tone] = {"ERROR": "bad", "WARN": "warn", "INFO": "", "DEBU
 
 
 def node_items(rows: Sequence[NodeRow], *, can_run_nodes: bool) -> list[Item]:
-    """All actions on these nodes. An action that is not possible with any of them says why."""
+    """Return the action menu for `rows`. An action that applies to none of them is disabled, with the reason."""
     if all(row.wish is not None for row in rows):
         return [
-            Item("add", "a", "Try again", "after its values are edited"),
-            Item("remove_node", "ctrl+d", "Forget", "it was never created"),
+            Item("add", "a", "Try again", "edit its settings, then retry"),
+            Item("remove_node", "ctrl+d", "Discard", "it was never created"),
         ]
     one = len(rows) == 1
-    here = [row for row in rows if row.local and row.wish is None and can_run_nodes]
-    elsewhere = "" if here else "it runs elsewhere" if one else "they run elsewhere"
-    runs = "" if any(row.state in GONE for row in here) else "it runs already" if one else "they run already"
-    ended = "" if any(row.state not in GONE for row in here) else "it does not run" if one else "they do not run"
+    local = [row for row in rows if row.local and row.wish is None and can_run_nodes]
+    elsewhere = "" if local else "it runs elsewhere" if one else "they run elsewhere"
+    runs = "" if any(row.state in GONE for row in local) else "already running"
+    ended = "" if any(row.state not in GONE for row in local) else "not running"
     return [
-        Item("start", "S", "Start", "its process; its chunks count again at once", elsewhere or runs),
+        Item("start", "S", "Start", "its process; its copies are available again", elsewhere or runs),
         Item("stop", "H", "Stop", "cleanly; it keeps its data", elsewhere or ended),
         Item("restart", "ctrl+t", "Restart", "stop and start", elsewhere),
-        Item("kill", "K", "Kill", "at once, as a crash would (SIGKILL)", elsewhere or ended),
-        Item("drain", "D", "Drain", "move everything off it; again: end that"),
-        Item("node_log", "l", "Log", "the end of its own log", elsewhere),
-        Item("remove_node", "ctrl+d", "Remove", "for ever; a local one with its folder"),
+        Item("kill", "K", "Kill", "abruptly, as a crash would (SIGKILL)", elsewhere or ended),
+        Item("drain", "D", "Drain", "move all data off it, or cancel the drain"),
+        Item("node_log", "l", "Log", "show the end of its log file", elsewhere),
+        Item("remove_node", "ctrl+d", "Remove", "permanently; deletes a local node's data"),
     ]
 
 
 def log_line(text: str) -> Cell:
-    """A line of a node's own log, coloured by its level."""
+    """Return a line of a node's log file as a cell, coloured by its log level."""
     level = next((level for level in _LOG_TONES if level in text[:60].upper()), "")
     return cell(fmt.printable(text), _LOG_TONES.get(level, ""))
 
 
 class Consequences(msgspec.Struct, frozen=True):
-    """`lines` for people. `grave`: until the node is back, data would be unreadable or storing impossible."""
+    """The effects of stopping some nodes, described in `lines` for the confirmation dialog.
+
+    `grave` is true if data could be unreadable, or uploads impossible, until the nodes are back.
+    """
 
     lines: tuple[str, ...]
     grave: bool
 
 
 def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Consequences:
-    """The consequences of ending the processes of `rows` now. `moving`: transfers that are under way."""
+    """Describe what would happen if the nodes `rows` stopped now. `moving` is the number of transfers in progress."""
     newest = view.freshest
     if newest is None:
         return Consequences((), False)
@@ -285,40 +297,43 @@ def consequences(view: ClusterView, *rows: NodeRow, moving: int = 0) -> Conseque
     if chunks:
         size = fmt.size(sum(max(row.size_bytes, 0) for row in rows))
         copies = "copies of chunks" if len(rows) > 1 else "chunk" if chunks == 1 else "chunks"
-        less = "are out of reach then" if len(rows) > 1 else "will have one copy less"
+        less = "will be unavailable" if len(rows) > 1 else "will have one copy fewer"
         lines.append(f"{fmt.count(chunks)} {copies} ({size}) on {names} {less}.")
         alone = sum(report.copies_found[1 : len(rows) + 1])  # chunks that may have all their copies on these nodes
         if alone:
             grave = True
             verb = "has" if alone == 1 else "have"
-            few = "one copy only" if len(rows) == 1 else f"{len(rows)} copies or fewer"
-            what = f"what is on {names}{' only' if len(rows) > 1 else ''}"
-            lines.append(f"{fmt.plural(alone, 'chunk')} {verb} {few}: {what} cannot be read then.")
+            few = "only one copy" if len(rows) == 1 else f"{len(rows)} copies or fewer"
+            what = f"data that is {'only ' if len(rows) > 1 else ''}on {names}"
+            lines.append(f"{fmt.plural(alone, 'chunk')} {verb} {few}: {what} will be unreadable.")
         elif report.copies_found:
-            lines.append("Every chunk has a copy elsewhere: all stays readable.")
+            lines.append("Every chunk has a copy elsewhere: all data stays readable.")
     voters = [peer for peer in report.peers if peer.voter and peer.member_state not in ("out", "removed")]
     up = [peer for peer in voters if peer.liveness in ("self", "up") and peer.node not in {row.node for row in rows}]
     if voters and 2 * len(up) <= len(voters):
         grave = True
         lines.append(f"Only {len(up)} of {len(voters)} voters would be left: nothing can be stored until one is back.")
     if moving:
-        go = "it continues through other nodes, or says" if moving == 1 else "they continue through other nodes, or say"
-        lines.append(f"{fmt.plural(moving, 'transfer')} under way: {go} why not.")
+        go = "it continues via other nodes or fails" if moving == 1 else "they continue via other nodes or fail"
+        lines.append(f"{fmt.plural(moving, 'transfer')} in progress: {go}.")
     return Consequences(tuple(lines), grave)
 
 
-_OPERATORS_LEAST = 4  # lines: a blank one, the heading, an operator, and how many more there are
+_OPERATOR_LINES_MIN = 4  # a blank line, the heading, one operator, and the count of the rest
 
 
-def operator_lines(operators: Sequence[OperatorStatus], room: int) -> list[Cell]:
-    """A line for each, below a heading, in at most `room` lines. If that is too little, one line with their number."""
+def operator_lines(operators: Sequence[OperatorStatus], max_lines: int) -> list[Cell]:
+    """Return a heading and one line per operator, in at most `max_lines` lines.
+
+    If that is too few for a list, return a single line with the number of operators.
+    """
     if not operators:
         return []
-    if room < _OPERATORS_LEAST:
+    if max_lines < _OPERATOR_LINES_MIN:
         return [cell(f"{fmt.plural(len(operators), 'operator')}: 'dfs-core peers --operators' lists all", "dim")]
     width = max(cell_len(fmt.printable(one.name)) for one in operators)
     lines: list[Cell] = [(), cell("Operators", "strong")]
-    shown = len(operators) if len(operators) + len(lines) <= room else max(room - len(lines) - 1, 1)
+    shown = len(operators) if len(operators) + len(lines) <= max_lines else max(max_lines - len(lines) - 1, 1)
     for one in operators[:shown]:
         seen = "never seen" if one.seen_s < 0 else f"seen {fmt.age(one.seen_s)} ago"
         by = f"invited by {fmt.printable(one.invited_by)}, " if one.invited_by else ""
@@ -329,8 +344,8 @@ def operator_lines(operators: Sequence[OperatorStatus], room: int) -> list[Cell]
     return lines
 
 
-def nodes_empty(picture: ViewModel) -> list[Cell]:
-    """Shown if the node table has no rows."""
-    if picture.view.connection is Connection.OPENING and picture.view.can_run_nodes:
+def nodes_empty(view_model: ViewModel) -> list[Cell]:
+    """Return the placeholder text for an empty node table."""
+    if view_model.view.connection is Connection.OPENING and view_model.view.can_run_nodes:
         return [cell("Starting three nodes on this machine. The first time this takes a few seconds.", "accent")]
-    return why_empty(picture, "Nodes") or [cell("No node has reported yet.", "dim")]
+    return why_empty(view_model, "Nodes") or [cell("No node has reported yet.", "dim")]

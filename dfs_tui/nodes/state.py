@@ -1,4 +1,4 @@
-"""All nodes of a cluster, from what each of them reports."""
+"""Build the rows of the node table by merging the nodes' status reports with the state of local node processes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dfs_tui.widgets import format as fmt
 
 
 class NodeState(StrEnum):
-    """The state of a node in the table."""
+    """A node's state as shown in the node table."""
 
     UP = "up"
     STARTING = "starting"
@@ -33,7 +33,9 @@ class NodeState(StrEnum):
 
 
 class NodeRow(msgspec.Struct, frozen=True):
-    """One row. `id` does not change while a node lives: the name of a local node, else the node id."""
+    """One row of the node table. `id` is stable for the node's lifetime: the name of a local node, or else the node
+    id.
+    """
 
     id: str
     name: str
@@ -56,12 +58,12 @@ class NodeRow(msgspec.Struct, frozen=True):
     gateways: tuple[str, ...] = ()
     load: Load = msgspec.field(default_factory=Load)
     note: str = ""
-    safe: bool = False  # it is drained and may be removed
+    safe: bool = False  # it is fully drained and safe to remove
     stale: bool = False
-    wish: NewNode | None = None  # the values of a node that could not be created
+    wish: NewNode | None = None  # the requested settings, if creating the node failed
 
 
-EDITS = "a edits it: "  # before the reason why a node was not created, because the end may be cut off
+EDITS = "a edits it: "  # precedes the reason why creating a node failed, because the end of the row may be cut off
 _PROCESS_STATES = {
     ProcessState.STARTING: NodeState.STARTING,
     ProcessState.STOPPING: NodeState.STOPPING,
@@ -75,14 +77,15 @@ _LIVENESS = {
     "suspect": NodeState.SUSPECT,
     "down": NodeState.DOWN,
 }
-SILENT = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))  # should answer and do not
+# Nodes in these states should be responding, but are not.
+SILENT = frozenset((NodeState.SUSPECT, NodeState.DOWN, NodeState.FAILED, NodeState.UNKNOWN))
 GONE = frozenset((NodeState.DOWN, NodeState.STOPPED, NodeState.KILLED, NodeState.FAILED, NodeState.OUT))
-_ANSWERS = (NodeState.UP, NodeState.DRAINING)
-_last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # one drawing asks seven times for the same rows
+_RESPONDING = (NodeState.UP, NodeState.DRAINING)
+_last: tuple[ClusterView | None, list[NodeRow]] = (None, [])  # cache: one redraw needs the same rows seven times
 
 
 def node_rows(view: ClusterView) -> list[NodeRow]:
-    """Local nodes by name, then the others by name, without removed members."""
+    """Return a row for each node: local nodes first, each group sorted by name. Removed members are left out."""
     global _last
     if _last[0] is not view:
         _last = view, _rows_of(view)
@@ -92,72 +95,77 @@ def node_rows(view: ClusterView) -> list[NodeRow]:
 def _rows_of(view: ClusterView) -> list[NodeRow]:
     seen = _peer_reports(view)
     names = {local.node: name for name, local in view.local.items() if local.node}
-    here = sorted(view.local.values(), key=lambda local: (len(local.name), local.name))  # n2 before n10
-    rows = [_local_row(view, local, seen.get(local.node)) for local in here]
+    local_nodes = sorted(view.local.values(), key=lambda local: (len(local.name), local.name))  # n2 before n10
+    rows = [_local_row(view, local, seen.get(local.node)) for local in local_nodes]
     others = {
         node: report
         for node, report in seen.items()
-        if node not in names and report.member_state != "removed" and not _is_being_made(view, report)
+        if node not in names and report.member_state != "removed" and not _is_being_created(view, report)
     }
     own = {found.report.node: (link, found) for link, found in view.reports.items()}
     rows += sorted(
         (_other_row(view, report, own.get(node)) for node, report in others.items()), key=lambda row: row.name
     )
     leader, stale = view.leader, view.connection in (Connection.LOST, Connection.FAILED)
-    return [replace(row, leader=row.node == leader != "" and row.state in _ANSWERS, stale=stale) for row in rows]
+    return [replace(row, leader=row.node == leader != "" and row.state in _RESPONDING, stale=stale) for row in rows]
 
 
 def takers(rows: Iterable[NodeRow]) -> int:
-    """How many of these nodes can take copies now."""
+    """Return how many of these nodes can accept new copies now."""
     return sum(row.state is NodeState.UP and row.capacity_bytes > 0 for row in rows)
 
 
 def row_id(view: ClusterView, node: str) -> str:
-    """The id of the row of a node that is given by its id, its name, or the name of the dashboard's link to it."""
+    """Return the row id for `node`, which is a node id, a node name, or the name of the dashboard's link to the
+    node.
+    """
     reports = view.reports
-    told = reports.get(node) or next((each for each in reports.values() if each.report.name == node), None)
-    member = told.report.node if told is not None else node
+    received = reports.get(node) or next((each for each in reports.values() if each.report.name == node), None)
+    member = received.report.node if received is not None else node
     return next((name for name, local in view.local.items() if local.node == member), member)
 
 
-def _is_being_made(view: ClusterView, report: PeerStatus) -> bool:
-    """A member that nobody has heard, on this machine, while nodes are being created: it has a row under its name
-    already. On a busy machine, the others count it as down before it has started.
+def _is_being_created(view: ClusterView, report: PeerStatus) -> bool:
+    """Return whether the member in `report` appears to be a local node that is still being created.
+
+    Such a node already has a row under its name, and must not get a second one. It is recognised by a loopback address
+    that no node has reached yet, or by its listen address: on a busy machine, other nodes may mark it down before it
+    has started.
     """
     if not making(view):
         return False
     address = address_of(report)
-    unheard = report.liveness == "unknown" and address.startswith("127.0.0.1:")
-    return unheard or address in {local.listen for local in view.local.values() if not local.node}
+    never_seen = report.liveness == "unknown" and address.startswith("127.0.0.1:")
+    return never_seen or address in {local.listen for local in view.local.values() if not local.node}
 
 
 def making(view: ClusterView) -> bool:
-    """Are there local nodes without a known identity?"""
+    """Return whether any local node is still being created, that is, has no node id yet and has not failed."""
     return any(not local.node and local.wish is None for local in view.local.values())
 
 
 def _peer_reports(view: ClusterView) -> dict[str, PeerStatus]:
-    """The newest report about each member, by node id."""
+    """Return the most recent status of each member, by node id, merged from the reports of all linked nodes."""
     found: dict[str, PeerStatus] = {}
-    links = [link for link in view.reports if link in view.links] or view.reports  # a removed node does not count
+    links = [link for link in view.reports if link in view.links] or view.reports  # ignore reports of removed nodes
     for link in sorted(links, key=lambda link: (view.is_up(link), view.reports[link].at)):
         report = view.reports[link].report
         for peer in report.peers:
-            was = found.get(peer.node)
-            if was is None or peer.version:
+            previous = found.get(peer.node)
+            if previous is None or peer.version:
                 found[peer.node] = peer
-            else:  # a node that has just started knows nothing of one that is away
-                found[peer.node] = replace(peer, chunks=was.chunks, bytes=was.bytes, free=was.free)
+            else:  # a node that has just started has no numbers for an unreachable peer
+                found[peer.node] = replace(peer, chunks=previous.chunks, bytes=previous.bytes, free=previous.free)
         if report.node not in found:
             found[report.node] = filled(PeerStatus, node=report.node, liveness="self", addresses=[report.listen])
     return found
 
 
 def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> NodeRow:
-    told = view.reports.get(local.name)
+    received = view.reports.get(local.name)
     link = view.links.get(local.name)
     if local.state is ProcessState.RUNNING:
-        state, note = _running_state(link, told)
+        state, note = _running_state(link, received)
         if peer is not None and peer.member_state == "draining":
             state = NodeState.DRAINING
     elif local.wish is not None:
@@ -175,17 +183,21 @@ def _local_row(view: ClusterView, local: LocalNode, peer: PeerStatus | None) -> 
         note=note,
         wish=local.wish,
     )
-    return _completed(view, row, told if state in _ANSWERS else None, told, peer)
+    return _with_numbers(view, row, received if state in _RESPONDING else None, received, peer)
 
 
-def _running_state(link: Link | None, told: Reported | None) -> tuple[NodeState, str]:
+def _running_state(link: Link | None, received: Reported | None) -> tuple[NodeState, str]:
     if link is None:
         return NodeState.STARTING, "listening"
     if not link.up:
-        return (NodeState.STARTING, link.reason) if told is None else (NodeState.SUSPECT, f"no answer: {link.reason}")
-    if told is None or told.report.state == "starting":
+        return (
+            (NodeState.STARTING, link.reason)
+            if received is None
+            else (NodeState.SUSPECT, f"no response: {link.reason}")
+        )
+    if received is None or received.report.state == "starting":
         return NodeState.STARTING, "listening"
-    return (NodeState.STOPPING, "") if told.report.state == "stopping" else (NodeState.UP, "")
+    return (NodeState.STOPPING, "") if received.report.state == "stopping" else (NodeState.UP, "")
 
 
 def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, Reported] | None) -> NodeRow:
@@ -195,39 +207,43 @@ def _other_row(view: ClusterView, peer: PeerStatus, own: tuple[str, Reported] | 
     elif peer.member_state == "draining" and state is NodeState.UP:
         state = NodeState.DRAINING
     note = peer.error
-    told = own[1] if own is not None else None
+    received = own[1] if own is not None else None
     if own is not None and not view.is_up(own[0]) and peer.liveness == "self":
         link = view.links.get(own[0])
         state, note = NodeState.UNKNOWN, link.reason if link is not None else ""
-    name = (told.report.name if told is not None else "") or peer.name or fmt.short_id(peer.node)
+    name = (received.report.name if received is not None else "") or peer.name or fmt.short_id(peer.node)
     if not note and state in (NodeState.SUSPECT, NodeState.DOWN) and peer.seen_s >= 0:
-        note = f"last heard {fmt.duration(peer.seen_s)} ago"
+        note = f"last seen {fmt.duration(peer.seen_s)} ago"
     row = NodeRow(
         id=peer.node,
         name=name,
         state=state,
         node=peer.node,
         address=address_of(peer),
-        pid=told.report.pid if told is not None else 0,
+        pid=received.report.pid if received is not None else 0,
         note=note,
     )
-    return _completed(view, row, told, told, peer)
+    return _with_numbers(view, row, received, received, peer)
 
 
-def _completed(
-    view: ClusterView, row: NodeRow, live: Reported | None, told: Reported | None, peer: PeerStatus | None
+def _with_numbers(
+    view: ClusterView, row: NodeRow, live: Reported | None, received: Reported | None, peer: PeerStatus | None
 ) -> NodeRow:
-    """The row with its numbers: from the node itself, else from a peer, else from the node's last report."""
+    """Return `row` with its numbers filled in.
+
+    They come from the node's current report (`live`) if there is one, or else from a peer's report about it, or else
+    from its own last report.
+    """
     drain = view.drains.get(row.node) if row.state is NodeState.DRAINING else None
     if drain is not None:
         row = replace(row, note=row.note or drain.text, safe=drain.safe)
-    source = live.report if live is not None else peer or (told.report if told is not None else None)
+    source = live.report if live is not None else peer or (received.report if received is not None else None)
     if source is None:
         return row
     others = [p for p in live.report.peers if p.liveness != "self" and p.member_state != "removed"] if live else None
     return replace(
         row,
-        role=told.report.role if told is not None else peer.role if peer is not None else "",
+        role=received.report.role if received is not None else peer.role if peer is not None else "",
         chunks=source.chunks,
         size_bytes=source.bytes,
         capacity_bytes=source.capacity,
@@ -242,10 +258,15 @@ def _completed(
     )
 
 
-NAME_MAX = 20  # cells for a name in a table; longer ones are cut off
+NAME_MAX = 20  # maximum width of a name in a table; longer names are clipped
 
 
 def node_counts(view: ClusterView) -> dict[Counted, int]:
-    """Chunks of the nodes that answer. For other nodes, peers report a different count, which is not a change."""
+    """Return the chunk count of each responding node, for the trend arrows.
+
+    Other nodes are left out: their count comes from peers and may differ, which would look like a change.
+    """
     rows = node_rows(view)
-    return {("node", row.id): row.chunks for row in rows if row.state in _ANSWERS and row.chunks >= 0 and not row.stale}
+    return {
+        ("node", row.id): row.chunks for row in rows if row.state in _RESPONDING and row.chunks >= 0 and not row.stale
+    }

@@ -1,4 +1,4 @@
-"""2 Nodes: all nodes in the full width, and everything known about the selected one."""
+"""The Nodes view (tab 2): a full-width table of all nodes, and the details and load of the selected one."""
 
 from __future__ import annotations
 
@@ -21,27 +21,29 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
-_NONE = (cell("The selected node is shown here in full.", "dim"),)
+_NO_SELECTION = (cell("Details of the selected node appear here.", "dim"),)
 
 
 def list_nodes(
-    pane: Pane, picture: ViewModel, columns: Sequence[Column], moved: Callable[[str], Moved | None] = lambda _: None
+    pane: Pane, view_model: ViewModel, columns: Sequence[Column], moved: Callable[[str], Moved | None] = lambda _: None
 ) -> tuple[dict[str, NodeRow], str]:
-    """Show all nodes in the table. Returns them by row, and how many are marked."""
-    rows = {row.id: row for row in node_rows(picture.view)}
+    """Fill the pane's table with all nodes. Return the rows by id, and a text that says how many are marked."""
+    rows = {row.id: row for row in node_rows(view_model.view)}
 
     def cells(name: str) -> Row:
-        way = picture.way(("node", name))
-        return node_cells(rows[name], picture.glyphs, moved(rows[name].node), changeable=picture.changeable, way=way)
+        way = view_model.way(("node", name))
+        return node_cells(
+            rows[name], view_model.glyphs, moved(rows[name].node), changeable=view_model.changeable, way=way
+        )
 
-    marked = pane.carry_marks(pane.table, picture, rows)
+    marked = pane.carry_marks(pane.table, view_model, rows)
     pane.table.set_columns(widened(columns, "node", [f"{row.name}  " for row in rows.values()], NAME_MAX))
-    pane.table.set_rows(list(rows), cells, empty=nodes_empty(picture))
+    pane.table.set_rows(list(rows), cells, empty=nodes_empty(view_model))
     return rows, marked
 
 
 class NodesPane(Pane):
-    """All nodes, and one in detail."""
+    """The Nodes view: the node table above, and the selected node's details and load graphs below."""
 
     view = "nodes"
     lists_nodes = True
@@ -59,22 +61,22 @@ class NodesPane(Pane):
             yield self.detail
             yield self.load
 
-    def show(self, picture: ViewModel) -> None:
-        rows, marked = list_nodes(self, picture, NODE_COLUMNS_WIDE, picture.traffic.moved)
+    def show(self, view_model: ViewModel) -> None:
+        rows, marked = list_nodes(self, view_model, NODE_COLUMNS_WIDE, view_model.traffic.moved)
         self.table.set_title("Nodes", marked or limits([*rows.values()]))
         chosen = rows.get(self.table.cursor_id)
         self.detail.set_title(chosen.name if chosen is not None else "")
         width, height = self.load.size
-        lines: Sequence[Cell] = _NONE
+        lines: Sequence[Cell] = _NO_SELECTION
         if chosen is not None:
             lines = node_detail(
-                chosen, picture, "" if width or not running([chosen]) else load_words(chosen.load, picture.glyphs)
+                chosen, view_model, "" if width or not running([chosen]) else load_words(chosen.load, view_model.glyphs)
             )
         if width:
             self.load.set_title("Load", limits([chosen]) if chosen is not None else "")
-            history = picture.traffic.load
-            graphs = chosen and node_load_lines(chosen, history, picture.now, width, height, picture.glyphs)
+            history = view_model.traffic.load
+            graphs = chosen and node_load_lines(chosen, history, view_model.now, width, height, view_model.glyphs)
             self.load.set_lines(graphs or ())
-        high = self.detail.size.height
-        below = operator_lines(picture.view.operators, high - len(lines))
-        self.detail.set_lines([*lines[: max(high - len(below), 0)], *below])
+        detail_height = self.detail.size.height
+        below = operator_lines(view_model.view.operators, detail_height - len(lines))
+        self.detail.set_lines([*lines[: max(detail_height - len(below), 0)], *below])

@@ -1,1 +1,1 @@
-"""Links between nodes."""
+"""The Peers view: the connections between nodes."""

@@ -1,4 +1,4 @@
-"""Links between nodes, as each node sees them."""
+"""The connections between nodes as each node reports them, and the reachability matrix derived from them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dfs_tui.widgets import format as fmt
 
 
 class PeerLink(msgspec.Struct, frozen=True):
-    """How the node `seen_by` sees the node `name`, which `peer` is about."""
+    """One direction of a connection: the status (`peer`) that the node `seen_by` reports for the node `name`."""
 
     id: str
     seen_by: str
@@ -19,20 +19,22 @@ class PeerLink(msgspec.Struct, frozen=True):
     address: str
     peer: PeerStatus
     stale: bool
-    nodes: tuple[str, str] = ("", "")  # the ids of both
-    via: str = ""  # the dashboard's link to `seen_by`
+    nodes: tuple[str, str] = ("", "")  # the node ids of `seen_by` and `name`
+    via: str = ""  # the name of the dashboard's link to `seen_by`
 
 
 def peer_links(view: ClusterView) -> list[PeerLink]:
-    """One link for each direction, of all nodes that report now."""
+    """Return one `PeerLink` for each peer of each node that the dashboard has a link to, sorted by node and peer
+    name.
+    """
     names = node_names(view)
     links: list[PeerLink] = []
-    for via, told in view.reports.items():
+    for via, received in view.reports.items():
         if via not in view.links:
             continue
-        node, stale = told.report.node, not view.is_up(via)
+        node, stale = received.report.node, not view.is_up(via)
         seen_by = names.get(node, fmt.short_id(node))
-        for peer in told.report.peers:
+        for peer in received.report.peers:
             if peer.liveness != "self" and peer.member_state != "removed":
                 name = names.get(peer.node, fmt.short_id(peer.node))
                 relayed = f"through {names.get(peer.via, fmt.short_id(peer.via))}" if peer.via else ""
@@ -42,13 +44,17 @@ def peer_links(view: ClusterView) -> list[PeerLink]:
 
 
 class Reachability(msgspec.Struct, frozen=True):
-    """`seen[(a, b)]` is how `a` sees `b`; a pair is missing if `a` does not report. Names are sorted."""
+    """A matrix of which nodes can reach each other.
+
+    `seen[(a, b)]` is the liveness of `b` as reported by `a`; the pair is missing if `a` is not reporting. `nodes` holds
+    the sorted node names.
+    """
 
     nodes: tuple[str, ...]
     seen: dict[tuple[str, str], str]
 
     def parts(self) -> list[tuple[str, ...]]:
-        """Groups of nodes that reach each other in both directions, if both report; largest first."""
+        """Split the reporting nodes into groups that are joined by working two-way connections, largest group first."""
         left = {node for node in self.nodes if any(pair[0] == node for pair in self.seen)}
         found: list[tuple[str, ...]] = []
         while left:
@@ -65,7 +71,7 @@ class Reachability(msgspec.Struct, frozen=True):
         return self.seen.get((one, other)) == "up" and self.seen.get((other, one)) == "up"
 
     def one_way(self) -> list[tuple[str, str]]:
-        """Pairs where the first reaches the second but not the other way round."""
+        """Return the pairs of nodes in which the first reaches the second, but not the other way round."""
         return sorted(
             (one, other)
             for (one, other), liveness in self.seen.items()
@@ -74,12 +80,12 @@ class Reachability(msgspec.Struct, frozen=True):
 
 
 def reach_of(view: ClusterView) -> Reachability:
-    """From the nodes that report now."""
+    """Build the reachability matrix from the reports of the nodes that are currently responding."""
     names = node_names(view)
     seen: dict[tuple[str, str], str] = {}
-    for told in view.live:
-        one = names.get(told.report.node, fmt.short_id(told.report.node))
-        for peer in told.report.peers:
+    for received in view.live:
+        one = names.get(received.report.node, fmt.short_id(received.report.node))
+        for peer in received.report.peers:
             if peer.member_state != "removed":
                 seen[one, names.get(peer.node, fmt.short_id(peer.node))] = peer.liveness
     nodes = {name for pair in seen for name in pair}

@@ -1,4 +1,4 @@
-"""3 Peers: every link between two nodes, as its first node sees it, and the selected one in detail."""
+"""The Peers view (tab 3): every connection between two nodes as its first node sees it, and details of one."""
 
 from __future__ import annotations
 
@@ -19,45 +19,48 @@ if TYPE_CHECKING:
 
 
 class PeersPane(Pane):
-    """One row for each link."""
+    """The Peers view: a table with one row per direction of each connection, and a detail panel."""
 
     view = "peers"
 
     def __init__(self) -> None:
         super().__init__(
-            VirtualTable("peers", PEER_COLUMNS, sorts="rows", noun="link"), Lines("peer-detail", classes="panel")
+            VirtualTable("peers", PEER_COLUMNS, sorts="rows", noun="connection"), Lines("peer-detail", classes="panel")
         )
 
-    def show(self, picture: ViewModel) -> None:
-        links = {link.id: link for link in peer_links(picture.view)}
+    def show(self, view_model: ViewModel) -> None:
+        links = {link.id: link for link in peer_links(view_model.view)}
         self.nodes_by_row = {
-            name: (row_id(picture.view, link.nodes[1]), row_id(picture.view, link.nodes[0]))
+            name: (row_id(view_model.view, link.nodes[1]), row_id(view_model.view, link.nodes[0]))
             for name, link in links.items()
         }
         up = sum(link.peer.liveness == "up" for link in links.values())
-        marked = self.carry_marks(self.table, picture, links)
-        names = [f"{link.seen_by} {picture.glyphs.into} {link.name}" for link in links.values()]
+        marked = self.carry_marks(self.table, view_model, links)
+        names = [f"{link.seen_by} {view_model.glyphs.into} {link.name}" for link in links.values()]
         self.table.set_columns(widened(PEER_COLUMNS, "link", names, 2 * NAME_MAX))
-        self.table.set_title("Peers", marked or (f"{up} of {len(links)} links up" if links else ""))
-        traffic = picture.traffic
+        self.table.set_title("Peers", marked or (f"{up} of {len(links)} connections up" if links else ""))
+        traffic = view_model.traffic
 
         def cells(name: str) -> Row:
             return peer_cells(
-                links[name], picture.glyphs, traffic.round_trips(*links[name].nodes), changeable=picture.changeable
+                links[name],
+                view_model.glyphs,
+                traffic.round_trips(*links[name].nodes),
+                changeable=view_model.changeable,
             )
 
         self.table.set_rows(
             list(links),
             cells,
-            empty=why_empty(picture, "Links") or peers_empty(picture.view),
+            empty=why_empty(view_model, "Connections") or peers_empty(view_model.view),
         )
         if self.detail.size.width:
             chosen = links.get(self.table.cursor_id)
             self.detail.set_title(fmt.printable(f"{chosen.seen_by} to {chosen.name}") if chosen is not None else "")
             width = self.detail.size.width
             others = list(links.values())
-            lines: list[Cell] = [cell("The selected link is shown here in full.", "dim")]
+            lines: list[Cell] = [cell("Details of the selected connection appear here.", "dim")]
             if chosen is not None:
                 trips = traffic.round_trips(*chosen.nodes)
-                lines = link_detail(chosen, others, picture.glyphs, width, trips, changeable=picture.changeable)
+                lines = link_detail(chosen, others, view_model.glyphs, width, trips, changeable=view_model.changeable)
             self.detail.set_lines(lines)

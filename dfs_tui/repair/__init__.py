@@ -1,1 +1,1 @@
-"""Repair, background workers and the recovery sheet."""
+"""The Repair view: repair progress, background workers and the recovery sheet."""

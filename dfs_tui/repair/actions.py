@@ -1,4 +1,4 @@
-"""Actions on background workers, the repair limit and the recovery sheet."""
+"""Actions on background workers, repair and its rate limit, garbage collection, and the recovery sheet."""
 
 from __future__ import annotations
 
@@ -34,34 +34,38 @@ from dfs_tui.widgets.filter import size_of
 if TYPE_CHECKING:
     from dfs_tui.app.event_bridge import Bridge
 
-LIMIT = "repair_bytes_s"  # the name of the setting
+LIMIT = "repair_bytes_s"  # the name of the cluster setting that limits the repair rate
 
 
 class Repair(Controller):
-    """Actions apply to the marked workers, else to the one under the cursor."""
+    """The controller of the Repair view. A worker action applies to the marked workers, or to the one under the
+    cursor.
+    """
 
     def prepare(self) -> None:
-        self._limiting = asyncio.Lock()  # otherwise a quick second step could overtake the first
+        self._limiting = asyncio.Lock()  # so that two quick changes of the limit are applied in order
 
     # -- workers
 
     def _workers(self) -> dict[WorkerAt, WorkerStatus]:
-        """The selected workers."""
+        """Return the selected workers with their status. Shows a warning if there are none."""
         rows = worker_rows(self.bridge.view)
         found = [row for row in self.app.lists.selected_rows() if row in rows]
         if not found:
             self.say("No worker is selected.", Level.WARNING)
-        return {_at(row, rows[row]): rows[row][1] for row in found}
+        return {_worker_at(row, rows[row]): rows[row][1] for row in found}
 
-    def _every(self, worker: str, node: str = "") -> list[WorkerAt]:
-        """The workers of this name (or all), on one node or on all nodes that answer."""
-        every = [_at(row, told) for row, told in worker_rows(self.bridge.view).items()]
+    def _matching_workers(self, worker: str, node: str = "") -> list[WorkerAt]:
+        """Return the workers named `worker` (or all, for "all") on the node `node`, or on every node if `node` is
+        empty.
+        """
+        every = [_worker_at(row, entry) for row, entry in worker_rows(self.bridge.view).items()]
         return [at for at in every if worker in (EVERY, at.worker) and node in ("", at.node)]
 
     def do_pause_worker(self) -> None:
         found = self._workers()
-        going = [at for at, worker in found.items() if not worker.paused]
-        self._set("pause" if going else "resume", going or list(found))
+        running = [at for at, worker in found.items() if not worker.paused]
+        self._set("pause" if running else "resume", running or list(found))
         self.app.lists.unmark()
 
     def do_pace_worker(self) -> None:
@@ -70,8 +74,10 @@ class Repair(Controller):
             self._ask_pace(list(found), now=next(iter(found.values())).pace)
 
     def _ask_pace(self, chosen: list[WorkerAt], *, now: float = -1.0, everywhere: bool = False) -> None:
-        whose = chosen[0].worker + (f" on {chosen[0].node}" if len(chosen) == 1 else f" and others, {len(chosen)}")
-        dialog = MenuDialog(f"Pace of {whose}: rest divided by work", pace_items(), self.glyphs, chosen=f"{now:g}")
+        whose = chosen[0].worker + (
+            f" on {chosen[0].node}" if len(chosen) == 1 else f" and others ({len(chosen)} in all)"
+        )
+        dialog = MenuDialog(f"Pace of {whose}: idle time / work time", pace_items(), self.glyphs, chosen=f"{now:g}")
 
         def after(pace: str) -> None:
             self._set("pace", chosen, float(pace), everywhere=everywhere)
@@ -80,7 +86,9 @@ class Repair(Controller):
         self.ask(dialog, after)
 
     def _set(self, action: str, chosen: Sequence[WorkerAt], pace: float = 0.0, *, everywhere: bool = False) -> None:
-        """Tell all nodes at once, or each of these workers."""
+        """Apply `action` to the workers `chosen`, as one cluster-wide command if `everywhere`, or else as one per
+        worker.
+        """
         groups = [(chosen, "")] if everywhere and chosen else [([at], at.node) for at in chosen]
         for group, node in groups:
             self.run(set_workers(self.bridge, WorkerRequest(action, group[0].worker, node, pace), group), "workers")
@@ -91,14 +99,14 @@ class Repair(Controller):
         if row not in rows:
             self.say("No worker is selected.", Level.WARNING)
             return
-        at = _at(row, rows[row])
+        at = _worker_at(row, rows[row])
         items = worker_items(at, paused=rows[row][1].paused, nodes=len(worker_nodes(self.bridge.view)))
-        dialog = MenuDialog(f"What to do with {at.worker} of {at.node}", items, self.glyphs)
+        dialog = MenuDialog(f"What to do with {at.worker} on {at.node}", items, self.glyphs)
         self.ask(dialog, lambda chosen: self._after_worker_actions(chosen, at))
 
     def _after_worker_actions(self, chosen: str, at: WorkerAt) -> None:
         action, everywhere = chosen.removesuffix("_every"), chosen.endswith("_every")
-        workers = self._every(at.worker) if everywhere else [at]
+        workers = self._matching_workers(at.worker) if everywhere else [at]
         if action == "pace":
             self._ask_pace(workers, everywhere=everywhere)
         elif action == "scrub":
@@ -110,28 +118,30 @@ class Repair(Controller):
             self._set(action, workers, everywhere=everywhere)
 
     async def _free(self) -> None:
-        """Show what can be deleted to make room, and delete it after a question."""
+        """Show what can be deleted to free up space, and delete it if the user confirms."""
         found = await self.bridge.answer(self.bridge.source.ask(lambda client: client.free()))
         if isinstance(found, str):
             self.say(found, Level.WARNING)
             return
-        there = [each for each in found.kinds if each.count]
-        harmless = [each for each in there if each.kind in HARMLESS]
-        if not there:
-            self.say("Nothing can be deleted to make room.")
+        available = [each for each in found.kinds if each.count]
+        harmless = [each for each in available if each.kind in HARMLESS]
+        if not available:
+            self.say("Nothing can be deleted to free up space.")
             return
-        lines = [f"{each.kind}: {fmt.size(each.bytes)}. Lost with it: {FREEABLE[each.kind][1]}." for each in there]
+        lines = [
+            f"{each.kind}: {fmt.size(each.bytes)}. You would lose: {FREEABLE[each.kind][1]}." for each in available
+        ]
 
         def delete(chosen: Sequence[Freeable]) -> None:
             kinds, size = [each.kind for each in chosen], sum(each.bytes for each in chosen)
             self.run(free(self.bridge, kinds, size), "free")
 
         answers = [("F", "Free what loses no file", partial(delete, harmless))] if harmless else []
-        answers += [("A", "Free all", partial(delete, there))] if len(harmless) < len(there) else []
-        self.confirm("Make room?", lines, *answers, danger=True)
+        answers += [("A", "Free all", partial(delete, available))] if len(harmless) < len(available) else []
+        self.confirm("Free up space?", lines, *answers, danger=True)
 
     def obey_worker_command(self, name: str, words: tuple[str, ...]) -> None:
-        """Carry out `workers ACTION WORKER [NODE]`, `scrub [NODE]`, `collect` or `free`."""
+        """Run the command `:workers ACTION WORKER [NODE]`, `:scrub [NODE]`, `:collect` or `:free`."""
         if not self.app.offers("pause_worker"):
             self.say("This dashboard was opened with --read-only.", Level.WARNING)
         elif name == "collect":
@@ -143,32 +153,32 @@ class Repair(Controller):
             if nodes:
                 self.run(scrub(self.bridge, nodes, everywhere=not words), "scrub")
             else:
-                self.say(self._unknown(words[0] if words else ""), Level.WARNING)
+                self.say(self._unknown_node_message(words[0] if words else ""), Level.WARNING)
         else:
-            self._obey_workers(words)
+            self._run_workers_command(words)
 
-    def _obey_workers(self, words: tuple[str, ...]) -> None:
+    def _run_workers_command(self, words: tuple[str, ...]) -> None:
         request = parse_worker_request(words)
         if isinstance(request, str):
             self.say(request, Level.WARNING)
             return
-        chosen = self._every(request.worker, request.node)
+        chosen = self._matching_workers(request.worker, request.node)
         if chosen:
             self.run(set_workers(self.bridge, request, chosen), "workers")
-        elif not self._every(EVERY, request.node):
-            self.say(self._unknown(request.node), Level.WARNING)
+        elif not self._matching_workers(EVERY, request.node):
+            self.say(self._unknown_node_message(request.node), Level.WARNING)
         else:
-            names = ", ".join(sorted({at.worker for at in self._every(EVERY)}))
-            self.say(f"There is no worker {request.worker}; there are {names}.", Level.WARNING)
+            names = ", ".join(sorted({at.worker for at in self._matching_workers(EVERY)}))
+            self.say(f"There is no worker {request.worker}; choose from {names}.", Level.WARNING)
 
     @staticmethod
-    def _unknown(node: str) -> str:
-        return f"There is no node {node} that answers here." if node else "No node answers."
+    def _unknown_node_message(node: str) -> str:
+        return f"Node {node} is unknown, or not connected to this dashboard." if node else "No node answers."
 
     # -- the recovery sheet
 
     def do_recovery(self) -> None:
-        from dfs_tui.repair.recovery_sheet import SheetDialog  # dialogs are imported when one is opened
+        from dfs_tui.repair.recovery_sheet import SheetDialog  # imported late, to keep startup fast
 
         newest = self.bridge.view.freshest
         if newest is None:
@@ -178,16 +188,16 @@ class Repair(Controller):
         dialog = SheetDialog(read, self.glyphs, confirmed=newest.report.recovery_confirmed)
         self.ask(dialog, lambda _: self.run(confirm_recovery(self.bridge), "confirm"))
 
-    # -- repairing
+    # -- repair
 
     def do_repair_now(self) -> None:
         self.run(repair_now(self.bridge), "repair")
 
     async def set_repair_rate(self, rate: str) -> None:
-        """Carry out `repair RATE`."""
+        """Run the command `:repair RATE`, which sets the repair rate limit."""
         bytes_s = size_of(rate)
         if bytes_s is None:
-            self.say(f"How fast? 80M is 80 MiB a second, 0 as fast as it can; not '{rate}'.", Level.WARNING)
+            self.say(f"'{rate}' is not a rate: use 80M for 80 MiB/s, or 0 for no limit.", Level.WARNING)
         elif self.app.read_only:
             self.say("This dashboard was opened with --read-only.", Level.WARNING)
         else:
@@ -200,7 +210,7 @@ class Repair(Controller):
         self._limit(1)
 
     def _limit(self, step: int) -> None:
-        self.app.pump()  # the last key press may have changed it
+        self.app.pump()  # apply pending events: the last key press may have changed the limit
         view = self.bridge.view
         newest = view.freshest
         if newest is None or view.repair_limit < 0:
@@ -208,9 +218,9 @@ class Repair(Controller):
             return
         limit = next_limit(view.repair_limit, step, newest.report.repair.rate)
         if limit == view.repair_limit:
-            self.say(f"It cannot go {'faster' if step > 0 else 'slower'}: the limit is {limit_words(limit)}.")
+            self.say(f"Repair cannot go {'faster' if step > 0 else 'slower'}: the limit is {limit_words(limit)}.")
             return
-        self.bridge.receive(RepairLimitAsked(limit))  # shown before the nodes confirm it
+        self.bridge.receive(RepairLimitAsked(limit))  # show it without waiting for the nodes to confirm
         self.run(self._set_limit(limit), "limit")
         self.app.pump()
 
@@ -219,22 +229,23 @@ class Repair(Controller):
             await limit_repair(self.bridge, limit)
 
 
-def _at(row: str, told: tuple[str, WorkerStatus]) -> WorkerAt:
-    return WorkerAt(row.rpartition("/")[0], told[0], told[1].name)
+def _worker_at(row: str, entry: tuple[str, WorkerStatus]) -> WorkerAt:
+    return WorkerAt(row.rpartition("/")[0], entry[0], entry[1].name)
 
 
-# -- the work, with the cluster where it began. Each action reports its result in one line.
+# -- background tasks: each stays with the cluster (`bridge`) on which it was started, and reports its result in one
+# line
 
 
 async def repair_now(bridge: Bridge) -> None:
-    """Repair everything now, without waiting for retries."""
+    """Make the nodes start all pending repairs now, without waiting for their retry delays."""
     with bridge.doing("dfs-core repair", "nothing was started", ":repair") as doing:
         started = await bridge.source.ask(lambda client: client.repair())
-        doing.said = f"{fmt.plural(len(started.hurried), 'node')} repair now, without waiting for retries"
+        doing.said = f"Repair started on {fmt.plural(len(started.hurried), 'node')}, skipping retry delays"
 
 
 async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
-    """Limit the repair rate of the whole cluster."""
+    """Set the cluster's repair rate limit to `bytes_s` per node. 0 means no limit."""
     line, again = f"dfs-core settings {LIMIT} {bytes_s}", f":repair rate {bytes_s}"
     with bridge.doing(line, "the repair limit was not changed", again) as doing:
         await bridge.source.ask(lambda client: client.change_setting(LIMIT, bytes_s))
@@ -243,15 +254,15 @@ async def limit_repair(bridge: Bridge, bytes_s: int) -> None:
         bridge.receive(RepairLimitAsked(-1))
 
 
-async def recovery_sheet(bridge: Bridge, place: str) -> Sheet | str:
-    """The sheet of the cluster at `place`, or why there is none."""
-    if is_elsewhere(place):
-        return "the recovery sheet is made from the files of a full node: look at it on that machine"
-    from dfs_core.local.recovery_sheet import BYTES_MAX, matrix_of, sheet_of  # imported here: few dashboards show it
+async def recovery_sheet(bridge: Bridge, location: str) -> Sheet | str:
+    """Return the recovery sheet of the cluster at `location`, or an error message if it is not available."""
+    if is_elsewhere(location):
+        return "the recovery sheet is built from a full node's files: view it on that node's machine"
+    from dfs_core.local.recovery_sheet import BYTES_MAX, matrix_of, sheet_of  # imported late: rarely needed
 
-    begun = bridge.begin("dfs-core recovery show", ":recovery")
+    activity_id = bridge.begin("dfs-core recovery show", ":recovery")
     found = await bridge.answer(bridge.source.ask(sheet_of))
-    bridge.end(begun, found if isinstance(found, str) else "shown", failed=isinstance(found, str))
+    bridge.end(activity_id, found if isinstance(found, str) else "shown", failed=isinstance(found, str))
     if isinstance(found, str):
         return found
     text = found.picture_text()
@@ -259,7 +270,7 @@ async def recovery_sheet(bridge: Bridge, place: str) -> Sheet | str:
 
 
 async def confirm_recovery(bridge: Bridge) -> None:
-    """Confirm for the whole cluster that the sheet is in a safe place."""
+    """Record in the cluster that the user has put the recovery sheet in a safe place."""
     with bridge.doing("dfs-core recovery confirm", "the recovery sheet was not confirmed", ":recovery") as doing:
         await bridge.source.ask(lambda client: client.confirm_recovery())
         doing.outcome = "confirmed: the recovery sheet is in a safe place"
@@ -267,11 +278,13 @@ async def confirm_recovery(bridge: Bridge) -> None:
 
 
 async def set_workers(bridge: Bridge, request: WorkerRequest, chosen: Sequence[WorkerAt]) -> None:
-    """Apply a request to these workers, all at the same time."""
-    begun = bridge.begin(line_of(request))
-    failed = await _each([(at.node, _set(bridge, at, request)) for at in chosen])
+    """Send `request` to the workers `chosen` concurrently, and report the result."""
+    activity_id = bridge.begin(line_of(request))
+    failed = await _collect_failures([(at.node, _set(bridge, at, request)) for at in chosen])
     done = [at for at in chosen if at.node not in failed]
-    _conclude(bridge, begun, done_words(request, done) if done else "", failed, careful=request.action == "pause")
+    _report_result(
+        bridge, activity_id, done_words(request, done) if done else "", failed, warn=request.action == "pause"
+    )
 
 
 async def _set(bridge: Bridge, at: WorkerAt, request: WorkerRequest) -> None:
@@ -279,36 +292,38 @@ async def _set(bridge: Bridge, at: WorkerAt, request: WorkerRequest) -> None:
 
 
 async def scrub(bridge: Bridge, nodes: Sequence[tuple[str, str]], *, everywhere: bool) -> None:
-    """Let nodes (link and name) read all their chunks again now."""
-    begun = bridge.begin(":scrub" if everywhere else f":scrub {nodes[0][1]}")
-    failed = await _each([(name, bridge.source.ask(lambda client: client.start_scrub(), link)) for link, name in nodes])
+    """Start a scrub pass on each of `nodes`, which are (link name, node name) pairs, and report the result."""
+    activity_id = bridge.begin(":scrub" if everywhere else f":scrub {nodes[0][1]}")
+    failed = await _collect_failures(
+        [(name, bridge.source.ask(lambda client: client.start_scrub(), link)) for link, name in nodes]
+    )
     done = [name for _, name in nodes if name not in failed]
-    verb = "reads all its chunks again" if len(done) == 1 else "read all their chunks again"
-    _conclude(bridge, begun, f"{fmt.listed(done, 'nodes')} now {verb}; 7 shows how far" if done else "", failed)
+    verb = "is scrubbing its chunks" if len(done) == 1 else "are scrubbing their chunks"
+    _report_result(bridge, activity_id, f"{fmt.listed(done, 'nodes')} {verb}; 7 shows progress" if done else "", failed)
 
 
 async def collect(bridge: Bridge) -> None:
-    """Free chunks without references whose grace time is over."""
-    with bridge.doing("dfs-core collect", "nothing was collected", ":collect") as doing:
+    """Run garbage collection now, freeing the unreferenced chunks whose grace period has ended."""
+    with bridge.doing("dfs-core collect", "garbage collection did not run", ":collect") as doing:
         found = await bridge.source.ask(lambda client: client.collect())
         amount = f"{fmt.plural(found.chunks, 'chunk')} of {fmt.size(found.bytes)}"
         waiting = found.pending.chunks - found.pending.condemned_chunks
-        waits = f"; {fmt.plural(waiting, 'more')} wait for their grace time" if waiting else ""
-        doing.said = f"Nothing is collected now: {found.off}" if found.off else f"{amount} are being freed{waits}"
+        waits = f"; {fmt.plural(waiting, 'more')} still in the grace period" if waiting else ""
+        doing.said = f"Cannot collect garbage now: {found.off}" if found.off else f"{amount} are being freed{waits}"
 
 
 async def free(bridge: Bridge, kinds: Sequence[str], size: int) -> None:
-    """Delete these kinds of `Freeable`, which have `size` bytes."""
-    with bridge.doing(f"dfs-core free {' '.join(kinds)}", "no room was made", ":free") as doing:
+    """Delete the given kinds of `Freeable` data. `size` is their total in bytes, for the message."""
+    with bridge.doing(f"dfs-core free {' '.join(kinds)}", "no space was freed", ":free") as doing:
         await bridge.source.ask(lambda client: client.free(kinds))
-        doing.said = f"{fmt.size(size)} become free within a minute"
+        doing.said = f"{fmt.size(size)} will be freed within a minute"
 
 
-async def _each(asked: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:
-    """Which nodes failed, and why."""
-    found = await asyncio.gather(*(call for _, call in asked), return_exceptions=True)
+async def _collect_failures(calls: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str]:
+    """Await the (node name, call) pairs concurrently. Return the error message of each node whose call failed."""
+    found = await asyncio.gather(*(call for _, call in calls), return_exceptions=True)
     failed: dict[str, str] = {}
-    for (name, _), error in zip(asked, found, strict=True):
+    for (name, _), error in zip(calls, found, strict=True):
         if isinstance(error, SourceError):
             failed[name] = str(error)
         elif isinstance(error, BaseException):
@@ -316,10 +331,10 @@ async def _each(asked: Sequence[tuple[str, Awaitable[object]]]) -> dict[str, str
     return failed
 
 
-def _conclude(bridge: Bridge, begun: str, done: str, failed: dict[str, str], *, careful: bool = False) -> None:
+def _report_result(bridge: Bridge, activity_id: str, done: str, failed: dict[str, str], *, warn: bool = False) -> None:
     for name, why in failed.items():
         bridge.note(Level.ERROR, f"{name}: {why}")
     if done:
-        bridge.note(Level.WARNING if careful else Level.INFO, done)
+        bridge.note(Level.WARNING if warn else Level.INFO, done)
     first = next(iter(failed.values()), "")
-    bridge.end(begun, first or done, failed=bool(failed))
+    bridge.end(activity_id, first or done, failed=bool(failed))

@@ -1,4 +1,4 @@
-"""The recovery sheet with its QR code: shown on demand, and confirmed."""
+"""The dialog that shows the recovery sheet and its QR code on request, and lets the user confirm that it is saved."""
 
 from __future__ import annotations
 
@@ -19,29 +19,29 @@ from dfs_tui.widgets.format import printable
 from dfs_tui.widgets.text_lines import Lines
 
 Code = Sequence[Sequence[bool]]
-CLOSED_WIDTH, TEXT_WIDTH, GAP = 70, 52, 2  # the text before and while the sheet is shown, and the space beside it
+CLOSED_WIDTH, TEXT_WIDTH, GAP = 70, 52, 2  # text width with the sheet hidden and shown; gap before the QR code
 FRAME_LINES, BUTTON_LINES, SAFE_LINES = 4, 2, 3
-WIDEST, HIGHEST = 0.96, 0.92  # of the screen, as in the style sheet
-_SCANNED = Style(color="#000000", bgcolor="#ffffff")  # scanners need dark modules on a light ground
+WIDEST, HIGHEST = 0.96, 0.92  # maximum size as a fraction of the screen, as in the style sheet
+_QR_STYLE = Style(color="#000000", bgcolor="#ffffff")  # scanners need dark modules on a light background
 _HALVES = {(False, False): " ", (True, False): "▀", (False, True): "▄", (True, True): "█"}
 _ABOUT = (
-    "With this sheet and a vault node, the cluster can be restored after all full nodes are lost. Whoever has it can "
-    "read every stored file."
+    "With this sheet and a vault node, the cluster can be restored after all full nodes are lost. Anyone who has it "
+    "can read every stored file."
 )
-_SAFE = "Print it or write it down, and keep it away from these machines."
-_EXPORT = "'dfs-core recovery export sheet.png' writes the code to a file."
-_BROWSER = "A browser does not get it. In a terminal, 'dfs-core recovery show' prints it."
+_KEEP_SAFE = "Print it or write it down, and keep it away from these machines."
+_EXPORT = "'dfs-core recovery export sheet.png' saves the QR code to a file."
+_BROWSER = "The sheet is never sent to a browser. Run 'dfs-core recovery show' in a terminal."
 
 
 class QrCode(Widget):
-    """Draws two rows of modules in each line."""
+    """A widget that draws a QR code with half-block characters, two rows of modules per line."""
 
     def __init__(self) -> None:
         super().__init__(id="qr-code")
         self._code: Code = ()
 
     def set_code(self, code: Code) -> None:
-        """Show this code; empty: nothing."""
+        """Show the QR code `code`, or hide the widget if `code` is empty."""
         self._code = code
         self.display = bool(code)
         self.styles.width, self.styles.height = size_of(code)
@@ -52,19 +52,19 @@ class QrCode(Widget):
         if not rows:
             return Strip.blank(self.size.width, self.rich_style)
         below = rows[1] if len(rows) > 1 else [False] * len(rows[0])
-        return Strip([Segment("".join(_HALVES[pair] for pair in zip(rows[0], below, strict=True)), _SCANNED)])
+        return Strip([Segment("".join(_HALVES[pair] for pair in zip(rows[0], below, strict=True)), _QR_STYLE)])
 
 
 def size_of(code: Code) -> tuple[int, int]:
-    """The columns and lines of a code on screen."""
+    """Return the size of a QR code on screen, as (columns, lines)."""
     return (len(code[0]) if code else 0), -(-len(code) // 2)
 
 
 class SheetDialog(Dialog[str]):
-    """Returns "confirm" if the user says that the sheet is in a safe place.
+    """The recovery sheet dialog. Its result is "confirm" if the user confirms that the sheet is in a safe place.
 
-    `read` gets the sheet, or the reason why there is none; without it, the sheet can only be confirmed. The dialog
-    forgets the sheet when it closes and before a picture is taken of the screen.
+    `read` returns the sheet or an error message. If it is None, the sheet cannot be shown, only confirmed. The sheet is
+    secret, so the dialog discards it on closing and before a screenshot.
     """
 
     def __init__(
@@ -74,7 +74,7 @@ class SheetDialog(Dialog[str]):
         self._read = read
         self._confirmed = confirmed
         self._sheet: Sheet | None = None
-        self._trouble = ""
+        self._error = ""
         self._text, self._below, self._code = Lines("sheet-text"), Lines("sheet-below"), QrCode()
         self._sides = Horizontal(self._text, self._code, id="sheet")
 
@@ -92,7 +92,7 @@ class SheetDialog(Dialog[str]):
         self._sheet = None
 
     def conceal(self) -> None:
-        """Hide the sheet. The key s shows it again."""
+        """Discard and hide the sheet. The user can press `s` to show it again."""
         self._sheet = None
         self._draw()
 
@@ -107,7 +107,7 @@ class SheetDialog(Dialog[str]):
     async def _show(self, read: Callable[[], Awaitable[Sheet | str]]) -> None:
         found = await read()
         self._sheet = found if isinstance(found, Sheet) else None
-        self._trouble = found if isinstance(found, str) else ""
+        self._error = found if isinstance(found, str) else ""
         self._draw()
 
     # -- drawing
@@ -119,10 +119,10 @@ class SheetDialog(Dialog[str]):
         else:
             heading, *letters = self._sheet.text.splitlines()
             lines = [*self.paragraphs([heading], TEXT_WIDTH), *(cell(line, "strong") for line in letters)]
-            code, beside = self._fitting(self._sheet.code, len(lines))
+            code, beside = self._fit_code(self._sheet.code, len(lines))
             width = TEXT_WIDTH + (GAP + size_of(code)[0]) * beside
             why = "" if self.glyphs.box == "ascii" else "The window is too small for the QR code. "
-            lines += [(), *self.paragraphs([_SAFE, *([] if code else [why + _EXPORT])], TEXT_WIDTH)]
+            lines += [(), *self.paragraphs([_KEEP_SAFE, *([] if code else [why + _EXPORT])], TEXT_WIDTH)]
         self._frame.styles.width = MARGIN + width
         self._text.styles.width = TEXT_WIDTH + GAP if beside else "100%"
         self._sides.styles.layout = "horizontal" if beside else "vertical"
@@ -131,14 +131,16 @@ class SheetDialog(Dialog[str]):
         self._below.set_lines([(), self.buttons(self._answers())])
 
     def _about(self) -> list[Cell]:
-        """The text while the sheet is not shown."""
-        state = "It was confirmed that the sheet is in a safe place." if self._confirmed else _SAFE
-        said: list[str | Cell] = [_ABOUT, "", state, *(["", _BROWSER] if self._read is None else [])]
-        said += ["", cell(printable(self._trouble), "warn")] if self._trouble else []
-        return self.paragraphs(said, CLOSED_WIDTH)
+        """Return the explanation that the dialog shows while the sheet is hidden."""
+        state = "The sheet is confirmed to be in a safe place." if self._confirmed else _KEEP_SAFE
+        text: list[str | Cell] = [_ABOUT, "", state, *(["", _BROWSER] if self._read is None else [])]
+        text += ["", cell(printable(self._error), "warn")] if self._error else []
+        return self.paragraphs(text, CLOSED_WIDTH)
 
-    def _fitting(self, code: Code, lines: int) -> tuple[Code, bool]:
-        """The code if it fits the screen, and whether it stands beside the text instead of below."""
+    def _fit_code(self, code: Code, lines: int) -> tuple[Code, bool]:
+        """Return the QR code, or an empty one if it does not fit, and whether it goes next to the text rather than
+        below.
+        """
         wide, high = size_of(code)
         width, height = int(self.app.size.width * WIDEST) - MARGIN, int(self.app.size.height * HIGHEST) - FRAME_LINES
         if self.glyphs.box == "ascii" or wide > width:

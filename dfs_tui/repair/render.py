@@ -1,4 +1,4 @@
-"""The progress of repair: chunks by copies, rate and remaining time, the repair limit, and the weakest keys."""
+"""Render the progress of repair: chunks by number of copies, rate, time left, rate limit, and under-replicated keys."""
 
 from __future__ import annotations
 
@@ -18,16 +18,19 @@ if TYPE_CHECKING:
 
 
 BAR = 14
-_BAR_SHORT = 8  # on screens of 80 cells, where everything is in one line
-LIMIT_MIN, LIMIT_MAX = 1 << 20, 1 << 30  # range of the keys [ and ]; other limits can be set with a command
+_BAR_SHORT = 8  # for 80-column screens, where the progress is a single line
+LIMIT_MIN, LIMIT_MAX = 1 << 20, 1 << 30  # range of the shortcuts [ and ]; a command can set other limits
 
 
-def histogram(report: NodeStatus, glyphs: Glyphs, quiet: Tone, way: Callable[[Counted], int]) -> list[Cell]:
-    """The number of chunks by copies; empty if the leader has not counted yet. `way`: which numbers changed."""
+def histogram(report: NodeStatus, glyphs: Glyphs, quiet: Tone, trend: Callable[[Counted], int]) -> list[Cell]:
+    """Return a bar chart of chunks by their number of copies, or an empty list if the leader has not counted them yet.
+
+    `trend` returns the direction in which a counter last changed.
+    """
     found, wanted = report.copies_found, report.copies
     counts = {number: count for number, count in enumerate(found) if number < wanted} | {wanted: sum(found[wanted:])}
-    tone = quiet or ("" if report.under_chunks else "good")  # some may want fewer copies than the setting says
-    return bars(counts, wanted, "chunk", glyphs, tone, lambda number: way(("copies", number))) if found else []
+    tone = quiet or ("" if report.under_chunks else "good")  # some folders may have a lower target than the default
+    return bars(counts, wanted, "chunk", glyphs, tone, lambda number: trend(("copies", number))) if found else []
 
 
 def bars(
@@ -36,13 +39,14 @@ def bars(
     noun: str,
     glyphs: Glyphs,
     quiet: Tone,
-    way: Callable[[int], int],
+    trend: Callable[[int], int],
     *,
     unknown: int = 0,
 ) -> list[Cell]:
-    """How many chunks or keys have how many copies, from the `wanted` number down. `way`: the arrow of a number.
+    """Return a bar chart of how many chunks or keys have each number of copies, from `wanted` down to 0.
 
-    Bars are shares of all, with the `unknown` ones.
+    Each bar is a fraction of the total, which includes `unknown` items whose copies have not been counted. `trend`
+    returns the direction of the arrow for a number of copies.
     """
     total = max(sum(counts.values()) + unknown, 1)
     lines: list[Cell] = []
@@ -51,14 +55,14 @@ def bars(
         name = "no copy" if number == 0 else f"{number} {'copy' if number == 1 else 'copies'}"
         tone: Tone = quiet or ("good" if number == wanted else "bad" if number < 2 else "warn")
         drawn: Cell = charts.bar(count / total, BAR, glyphs, tone) if count else ((f"{glyphs.dot:<{BAR}}", "dim"),)
-        arrow: Span = (f" {glyphs.way(way(number))}".rstrip(), "accent")
-        said = fmt.plural(count, noun) if number == wanted else fmt.count(count)
-        lines.append(((f"{name:<10}", "dim"), *drawn, (f" {said}", quiet if count else "dim"), arrow))
+        arrow: Span = (f" {glyphs.way(trend(number))}".rstrip(), "accent")
+        text = fmt.plural(count, noun) if number == wanted else fmt.count(count)
+        lines.append(((f"{name:<10}", "dim"), *drawn, (f" {text}", quiet if count else "dim"), arrow))
     return lines
 
 
 def repair_lines(report: NodeStatus, glyphs: Glyphs) -> list[Cell]:
-    """The repair bar with rate and remaining time; empty if there is nothing to repair."""
+    """Return the repair progress bar with its rate and remaining time, or an empty list if nothing needs repair."""
     repair = report.repair
     if not repair.left:
         return []
@@ -67,22 +71,24 @@ def repair_lines(report: NodeStatus, glyphs: Glyphs) -> list[Cell]:
     bar = charts.bar(min(done / total, 0.999), BAR, glyphs)
     share = fmt.percent(done, total)
     counts = f"{share:>4}  {fmt.count(repair.left)} left"
-    return [(("healing   ", "accent"), *bar, (f" {counts}", "")), (("          ", ""), (_pace(report), ""))]
+    return [(("repairing ", "accent"), *bar, (f" {counts}", "")), (("          ", ""), (_progress_text(report), ""))]
 
 
 def heal_line(report: NodeStatus, glyphs: Glyphs) -> Cell:
-    """The same in one line, for low screens."""
+    """Return the number of under-replicated chunks and the repair progress in one line, or an empty cell if there are
+    none.
+    """
     if not report.under_chunks and not report.repair.left:
         return ()
-    said: Cell = ((f"{glyphs.attention} {fmt.plural(report.under_chunks, 'chunk')} short of copies", "warn"),)
+    warning: Cell = ((f"{glyphs.attention} {fmt.plural(report.under_chunks, 'chunk')} under-replicated", "warn"),)
     if not report.repair.left:
-        return said
+        return warning
     total = max(report.repair.total, report.repair.left)
     bar = charts.bar(min((total - report.repair.left) / total, 0.999), _BAR_SHORT, glyphs)
-    return (*said, ("  ", ""), *bar, (f"  {_pace(report)}", ""))
+    return (*warning, ("  ", ""), *bar, (f"  {_progress_text(report)}", ""))
 
 
-def _pace(report: NodeStatus) -> str:
+def _progress_text(report: NodeStatus) -> str:
     repair = report.repair
     parts = [fmt.size(repair.left_bytes)]
     if repair.rate > 0:
@@ -93,9 +99,10 @@ def _pace(report: NodeStatus) -> str:
 
 
 def next_limit(limit: int, step: int, rate: float) -> int:
-    """The next lower (-1) or higher (1) limit. Limits are powers of two; above the last one is 0, no limit.
+    """Return the next lower (`step` -1) or higher (`step` 1) repair limit.
 
-    Without a limit, the first step down goes below the current `rate`, so that it has an effect.
+    Limits are powers of two, and the step after the highest is 0, which means no limit. From no limit, the first step
+    down goes below the current `rate`, so that it has an effect.
     """
     steps = [LIMIT_MIN << number for number in range((LIMIT_MAX // LIMIT_MIN).bit_length())]
     if step > 0:
@@ -106,44 +113,47 @@ def next_limit(limit: int, step: int, rate: float) -> int:
 
 
 def limit_words(limit: int) -> str:
-    """A limit as text."""
-    return f"{fmt.rate(limit)} a node" if limit else "none"
+    """Format a repair rate limit, such as "80.0 MiB/s per node", or "none" for 0."""
+    return f"{fmt.rate(limit)} per node" if limit else "none"
 
 
-def outlook(picture: ViewModel, *, brackets: bool = True) -> list[Cell]:
-    """Why missing copies cannot be made, and what helps; else the repair limit, while there is something to limit.
+def outlook(view_model: ViewModel, *, brackets: bool = True) -> list[Cell]:
+    """Return the note below the repair progress.
 
-    `brackets`: see `limit_line`.
+    If too few nodes are up to hold the missing copies, it says so and suggests a fix. Otherwise it shows the repair
+    limit, if one is set or there is something to repair. `brackets` is passed to `limit_line`.
     """
-    view, newest = picture.view, picture.view.freshest
+    view, newest = view_model.view, view_model.view.freshest
     if newest is None:
         return []
     rows, report = node_rows(view), newest.report
     gone = [row.name for row in rows if row.state in GONE]
     if gone and report.under_chunks and takers(rows) < report.copies:
         which = gone[0] if len(gone) == 1 else "one"
-        helps = (
+        advice = (
             f"S starts {which}, a adds one"
-            if picture.changeable and view.can_run_nodes
+            if view_model.changeable and view.can_run_nodes
             else f"start {which} or add one"
         )
-        return [cell(f"No node is free for more copies: {fmt.printable(helps)}", "warn")]
+        return [cell(f"Too few nodes for more copies: {fmt.printable(advice)}", "warn")]
     limit = view.repair_limit
     to_limit = limit > 0 or report.under_chunks or report.repair.left
-    return limit_line(limit, changeable=picture.changeable, brackets=brackets) if to_limit else []
+    return limit_line(limit, changeable=view_model.changeable, brackets=brackets) if to_limit else []
 
 
 def limit_line(limit: int, *, changeable: bool, brackets: bool = True) -> list[Cell]:
-    """The repair limit and what changes it: the keys [ and ], or the command where these have another meaning. Empty if
-    the limit is not known.
+    """Return a line with the repair limit and how to change it, or an empty list if the limit is unknown.
+
+    The hint names the shortcuts `[` and `]` if `brackets` is true, and otherwise the `:repair` command, for views in
+    which those shortcuts do something else.
     """
     if limit < 0:
         return []
     how: Cell = (
         (("  [ ]", "accent"), (" change", "dim")) if brackets else (("  :repair 80M", "accent"), (" sets it", "dim"))
     )
-    said = limit_words(limit) if limit else "unlimited"
-    return [(("max speed ", "dim"), (said, ""), *(how if changeable else ()))]
+    text = limit_words(limit) if limit else "unlimited"
+    return [(("max speed ", "dim"), (text, ""), *(how if changeable else ()))]
 
 
 SHOWN_MAX = 200
@@ -151,23 +161,25 @@ AGAIN_S = 1.0
 
 
 class WeakKeys:
-    """Finds the keys with the fewest copies, at most once a second, because it reads all keys."""
+    """Finds the under-replicated keys with the fewest copies. It scans all keys, so it runs at most once per second."""
 
     def __init__(self) -> None:
         self.count = 0
         self._rows: list[str] = []
-        self._looked_at = float("-inf")
+        self._scanned_at = float("-inf")
 
-    def rows(self, picture: ViewModel) -> list[str]:
-        """Up to SHOWN_MAX keys, fewest copies first. `count` is how many there are in total."""
-        wanted, every, newest = picture.wanted, picture.keys.entries, picture.view.freshest
-        missing = any(number and 0 <= copies < wanted.usual for copies, number in picture.keys.by_copies.items())
-        if wanted.chosen:  # then only the leader knows it without looking at each key
+    def rows(self, view_model: ViewModel) -> list[str]:
+        """Return up to `SHOWN_MAX` under-replicated keys, fewest copies first, and set `count` to their total
+        number.
+        """
+        wanted, every, newest = view_model.wanted, view_model.keys.entries, view_model.view.freshest
+        missing = any(number and 0 <= copies < wanted.usual for copies, number in view_model.keys.by_copies.items())
+        if wanted.chosen:  # with per-folder targets, only the leader's count tells without checking every key
             missing = newest is not None and newest.report.under_chunks > 0
         if not missing:
             self.count, self._rows = 0, []
-        elif picture.now - self._looked_at >= AGAIN_S:
-            self._looked_at = picture.now
+        elif view_model.now - self._scanned_at >= AGAIN_S:
+            self._scanned_at = view_model.now
             weak = [
                 (copies, at)
                 for part, number in wanted.parts(every, range(len(every)), wanted.borders(every))
@@ -175,7 +187,7 @@ class WeakKeys:
                 if 0 <= copies < number
             ]
             self.count, self._rows = len(weak), [every.name(at) for _, at in nsmallest(SHOWN_MAX, weak)]
-        return [key for key in self._rows if key in picture.keys.entries]
+        return [key for key in self._rows if key in view_model.keys.entries]
 
 
 WEAK_COLUMNS = (
@@ -187,12 +199,12 @@ WEAK_COLUMNS = (
 
 
 def weak_cells(entry: KeyEntry, wanted: int, glyphs: Glyphs, *, width: int = 0) -> Row:
-    """One row."""
+    """Return the cells of one row in the table of under-replicated keys. `wanted` is the target number of copies."""
     name = fmt.printable(entry.key)
     return {
         "key": cell(fmt.clip_middle(name, width, glyphs.ellipsis) if width else name),
         "=key": cell(name),
         "copies": charts.copies(entry.copies, wanted, glyphs),
-        "said": cell(f"{max(entry.copies, 0)} of {wanted}" if entry.copies < wanted else f"{glyphs.done} whole", "dim"),
+        "said": cell(f"{max(entry.copies, 0)} of {wanted}" if entry.copies < wanted else f"{glyphs.done} done", "dim"),
         "size": cell(fmt.size(entry.size), "dim"),
     }

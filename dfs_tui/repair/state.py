@@ -1,4 +1,4 @@
-"""Background workers: rows, and the requests they accept."""
+"""The table of background workers, and the commands and menus that control them."""
 
 from __future__ import annotations
 
@@ -26,14 +26,17 @@ _TONES: dict[str, Tone] = {"busy": "accent", "resting": "", "idle": "dim", "paus
 
 
 def worker_rows(view: ClusterView) -> dict[str, tuple[str, WorkerStatus]]:
-    """Row id → node name and worker, of all nodes that answer. Busy ones first, idle ones without work so far last."""
+    """Return (node name, worker status) by row id, for all nodes that the dashboard has a link to.
+
+    Busy workers come first, and idle workers that have done nothing yet come last.
+    """
     names = node_names(view)
     found: list[tuple[str, str, WorkerStatus]] = []
     for link, workers in view.workers.items():
-        told = view.reports.get(link)
-        if link not in view.links or told is None:
+        received = view.reports.get(link)
+        if link not in view.links or received is None:
             continue
-        name = names.get(told.report.node, link)
+        name = names.get(received.report.node, link)
         found += [(f"{link}/{worker.name}", name, worker) for worker in workers.values()]
     rank = {"busy": 0, "paused": 1, "stopped": 1, "idle": 3}
     found.sort(key=lambda row: (rank.get(row[2].state, 2), not row[2].done, row[2].name, len(row[1]), row[1]))
@@ -41,13 +44,13 @@ def worker_rows(view: ClusterView) -> dict[str, tuple[str, WorkerStatus]]:
 
 
 def worker_nodes(view: ClusterView) -> list[tuple[str, str]]:
-    """Link and name of every node that reports its workers."""
+    """Return the (link name, node name) of every node that reports its workers."""
     found = {row.rpartition("/")[0]: name for row, (name, _) in worker_rows(view).items()}
     return sorted(found.items(), key=lambda node: (len(node[1]), node[1]))
 
 
 def paused_words(view: ClusterView) -> list[str]:
-    """A line for each worker that is paused."""
+    """Return one line of text for each kind of worker that is paused, naming the nodes on which it is."""
     nodes: dict[str, list[str]] = {}
     if any(worker.paused for workers in view.workers.values() for worker in workers.values()):
         for name, worker in worker_rows(view).values():
@@ -57,12 +60,14 @@ def paused_words(view: ClusterView) -> list[str]:
 
 
 def worker_state(worker: WorkerStatus) -> str:
-    """The state in a word. A worker that is told to pause still completes its step."""
+    """Return a worker's state as one word. It is "pausing" while a paused worker is still finishing its current
+    step.
+    """
     return "pausing" if worker.paused and worker.state not in ("paused", "stopped") else worker.state
 
 
 def worker_cells(name: str, worker: WorkerStatus, glyphs: Glyphs) -> Row:
-    """One row."""
+    """Return the cells of one row of the worker table. `name` is the name of the worker's node."""
     state = worker_state(worker)
     rate = fmt.rate(worker.rate_bytes) if worker.rate_bytes > 0 else f"{worker.rate:.1f}/s" if worker.rate > 0 else ""
     return {
@@ -74,19 +79,19 @@ def worker_cells(name: str, worker: WorkerStatus, glyphs: Glyphs) -> Row:
         "rate": cell(rate),
         "oldest": cell(fmt.age(worker.oldest_s) if worker.oldest_s >= 0 else "", "dim"),
         "pace": cell(f"{worker.pace:g}", "dim"),
-        "said": _said(worker),
+        "said": _status_cell(worker),
     }
 
 
-def _said(worker: WorkerStatus) -> Cell:
-    """An error of the last ten minutes, else the worker's own text."""
+def _status_cell(worker: WorkerStatus) -> Cell:
+    """Return the worker's last error if it is less than ten minutes old, or else the worker's status text."""
     if worker.last_error and 0 <= worker.last_error_s < 600:
         return cell(f"{fmt.duration(worker.last_error_s)} ago: {fmt.printable(worker.last_error)}", "warn")
     return cell(fmt.printable(worker.detail), "dim")
 
 
 def workers_empty(view: ClusterView) -> list[Cell]:
-    """Shown if there are no rows."""
+    """Return the placeholder text for an empty worker table."""
     if not view.reports:
         return [cell("No node has reported its workers yet.", "dim")]
     return [cell("This node reports no workers.", "dim")]
@@ -95,10 +100,10 @@ def workers_empty(view: ClusterView) -> list[Cell]:
 EVERY = "all"
 WORKER_ACTIONS = ("pause", "resume", "pace")
 PACE_MAX = 1000.0
-# Without these workers, missing copies are not restored.
+# Missing copies are not repaired while these workers are paused.
 HEALING = frozenset(("resync", "audit", "rebalance"))
 _PACES = (
-    ("0", "n", "never rests"),
+    ("0", "n", "works without pausing"),
     ("1", "h", "works half of the time"),
     ("4", "f", "works a fifth of the time"),
     ("20", "t", "works a twentieth of the time"),
@@ -107,7 +112,7 @@ _PACES = (
 
 
 class WorkerAt(msgspec.Struct, frozen=True):
-    """A worker of one node: the link to the node, the node's name, and the worker's name."""
+    """Identifies one worker on one node, by the name of the dashboard's link, the node's name and the worker's name."""
 
     link: str
     node: str
@@ -115,7 +120,7 @@ class WorkerAt(msgspec.Struct, frozen=True):
 
 
 class WorkerRequest(msgspec.Struct, frozen=True):
-    """A parsed `workers` command: the action, a worker (or all), and a node (empty: all)."""
+    """A parsed `:workers` command. `worker` may be "all", and an empty `node` means all nodes."""
 
     action: str
     worker: str
@@ -124,64 +129,67 @@ class WorkerRequest(msgspec.Struct, frozen=True):
 
 
 def parse_worker_request(words: Sequence[str]) -> WorkerRequest | str:
-    """Parse `pause scrub [n3]`, `resume all`, `pace scrub 4 [n3]`; a text says what is wrong."""
+    """Parse the arguments of `:workers`, such as `pause scrub [n3]`, `resume all` or `pace scrub 4 [n3]`.
+
+    Returns an error message if they are not valid.
+    """
     action, *rest = words
     if action not in WORKER_ACTIONS:
-        return f"The actions on a worker are {', '.join(WORKER_ACTIONS)}; not '{action}'."
+        return f"Unknown worker action '{action}': use one of {', '.join(WORKER_ACTIONS)}."
     if not rest:
-        return f"{action} which worker? 'all' is each of them."
+        return f"Name the worker to {action}, or use 'all'."
     worker, *rest = rest
     pace = 0.0
     if action == "pace":
-        said = rest.pop(0) if rest else ""
+        text = rest.pop(0) if rest else ""
         try:
-            pace = float(said)
+            pace = float(text)
         except ValueError:
             pace = -1.0
         if not 0.0 <= pace <= PACE_MAX:
-            return f"A pace is rest divided by work, 0 to {PACE_MAX:g}: 'workers pace {worker} 4'."
+            return f"The pace is idle time / work time, 0 to {PACE_MAX:g}, as in 'workers pace {worker} 4'."
     if len(rest) > 1:
         return "Name one node, or none for all of them."
     return WorkerRequest(action, worker, rest[0] if rest else "", pace)
 
 
 def line_of(request: WorkerRequest) -> str:
-    """The same request as a command."""
+    """Return the `:workers` command line that is equivalent to `request`."""
     pace = f" {request.pace:g}" if request.action == "pace" else ""
     return f":workers {request.action} {request.worker}{pace} {request.node}".rstrip()
 
 
 def done_words(request: WorkerRequest, chosen: Sequence[WorkerAt]) -> str:
-    """The result for these workers as text."""
+    """Return the message that confirms that `request` was applied to the workers `chosen`."""
     names = sorted({at.worker for at in chosen})
     many = len(names) > 1
     who = f"{fmt.listed(names, 'workers')} on {fmt.listed(sorted({at.node for at in chosen}), 'nodes')}"
     if request.action == "pace":
-        verb, work = ("rest", "they work") if many else ("rests", "it works")
+        verb, work = ("idle", "they work") if many else ("idles", "it works")
         return f"{who} now {verb} {request.pace:g} times as long as {work}"
     if request.action == "resume":
-        return f"{who} {'go' if many else 'goes'} on"
-    healing = [name for name in names if name in HEALING]
-    said = f"{who} {'are' if many else 'is'} paused, also after a restart"
-    return f"{said}; repair needs {'them' if len(healing) > 1 else 'it'}" if healing else said
+        return f"{who} {'have' if many else 'has'} resumed"
+    needed_for_repair = [name for name in names if name in HEALING]
+    text = f"{who} {'are' if many else 'is'} paused, even across restarts"
+    return f"{text}; repair needs {'them' if len(needed_for_repair) > 1 else 'it'}" if needed_for_repair else text
 
 
 def worker_items(at: WorkerAt, *, paused: bool, nodes: int) -> list[Item]:
-    """All actions on the worker of a row, on its node and on all nodes."""
-    every = "" if nodes > 1 else "no other node is reached from here"
+    """Return the action menu for the worker `at`, with actions for its own node and for all `nodes` nodes."""
+    why_not_all = "" if nodes > 1 else "the dashboard is connected to only one node"
     return [
         Item("resume" if paused else "pause", "P", "Resume" if paused else "Pause", f"{at.worker} on {at.node}"),
-        Item("pace", "W", "Pace", f"how much {at.worker} on {at.node} rests"),
-        Item("pause_every", "a", "Pause on all", f"{at.worker}, on {nodes} nodes", every),
-        Item("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", every),
-        Item("pace_every", "e", "Pace on all", f"how much {at.worker} rests, on {nodes} nodes", every),
-        Item("scrub", "s", "Scrub now", f"{at.node} reads all its chunks again now"),
-        Item("scrub_every", "S", "Scrub on all", f"{nodes} nodes read all their chunks again at once", every),
-        Item("collect", "c", "Collect now", "free chunks without references"),
-        Item("free", "f", "Make room", "see what can be deleted, and what that costs"),
+        Item("pace", "W", "Pace", f"throttle {at.worker} on {at.node}"),
+        Item("pause_every", "a", "Pause on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        Item("resume_every", "u", "Resume on all", f"{at.worker}, on {nodes} nodes", why_not_all),
+        Item("pace_every", "e", "Pace on all", f"throttle {at.worker} on {nodes} nodes", why_not_all),
+        Item("scrub", "s", "Scrub now", f"read and verify all chunks on {at.node}"),
+        Item("scrub_every", "S", "Scrub on all", f"read and verify all chunks on {nodes} nodes", why_not_all),
+        Item("collect", "c", "Collect now", "garbage-collect unreferenced chunks"),
+        Item("free", "f", "Free space", "see what can be deleted, and what you would lose"),
     ]
 
 
 def pace_items() -> list[Item]:
-    """The paces in the menu. `:workers pace` accepts any number."""
+    """Return the menu of preset paces. The command `:workers pace` also accepts other values."""
     return [Item(pace, key, pace, text) for pace, key, text in _PACES]

@@ -1,4 +1,4 @@
-"""7 Repair: copies, which nodes reach each other, keys with too few copies, and the workers of all nodes."""
+"""The Repair view (tab 7): copy counts, connectivity between nodes, under-replicated keys, and all nodes' workers."""
 
 from __future__ import annotations
 
@@ -24,18 +24,20 @@ if TYPE_CHECKING:
     from dfs_tui.app.view_model import ViewModel
 
 
-def list_weak(table: VirtualTable, weak: WeakKeys, picture: ViewModel, empty: Sequence[Cell] = ()) -> bool:
-    """Show the keys with the fewest copies. False: there are none."""
-    rows, wanted, width = weak.rows(picture), picture.wanted, table.name_width("key")
+def list_weak(table: VirtualTable, weak: WeakKeys, view_model: ViewModel, empty: Sequence[Cell] = ()) -> bool:
+    """Fill `table` with the under-replicated keys, fewest copies first. Returns False if there are none."""
+    rows, wanted, width = weak.rows(view_model), view_model.wanted, table.name_width("key")
     title = "Keys with too few copies" if wanted.chosen else f"Keys below {wanted.usual} copies"
     table.set_title(title, fmt.plural(weak.count, "key") if weak.count else "")
-    entries = picture.keys.entries
-    table.set_rows(rows, lambda key: weak_cells(entries[key], wanted.of(key), picture.glyphs, width=width), empty=empty)
+    entries = view_model.keys.entries
+    table.set_rows(
+        rows, lambda key: weak_cells(entries[key], wanted.of(key), view_model.glyphs, width=width), empty=empty
+    )
     return bool(rows)
 
 
 class RepairPane(Pane):
-    """Repair, and what there is to repair."""
+    """The Repair view: copy counts and under-replicated keys above, and the table of workers below."""
 
     view = "repair"
 
@@ -43,7 +45,7 @@ class RepairPane(Pane):
         super().__init__(VirtualTable("workers", WORKER_COLUMNS, sorts="rows", noun="worker"))
         self.reach = Lines("reach", classes="panel")
         self.weak = VirtualTable("repair-weak", WEAK_COLUMNS, sorts="rows", noun="key")
-        self._weakest = WeakKeys()
+        self._under_replicated = WeakKeys()
 
     def compose(self) -> ComposeResult:
         with Container(id="copies"):
@@ -54,47 +56,49 @@ class RepairPane(Pane):
     def told(self) -> tuple[Sequence[BoxTitles], Sequence[BoxTitles]]:
         return (self.table, self.reach, self.weak), ()
 
-    def show(self, picture: ViewModel) -> None:
-        rows = worker_rows(picture.view)
-        self.nodes_by_row = {row: (row_id(picture.view, row.rpartition("/")[0]),) for row in rows}
+    def show(self, view_model: ViewModel) -> None:
+        rows = worker_rows(view_model.view)
+        self.nodes_by_row = {row: (row_id(view_model.view, row.rpartition("/")[0]),) for row in rows}
         self.table.set_columns(widened(WORKER_COLUMNS, "node", [name for name, _ in rows.values()], NAME_MAX))
         busy = sum(worker.state == "busy" for _, worker in rows.values())
-        marks = self.table.marked = picture.row_marks.get("repair")
+        marks = self.table.marked = view_model.row_marks.get("repair")
         if marks:
             marks.keep(rows)
         paused = sum(worker.paused for _, worker in rows.values())
-        said = [f"{len(marks)} marked"] if marks else []
-        said += [f"{busy} busy"] if busy else []
-        said += [f"{paused} paused"] if paused else []
-        self.table.set_title("Workers", f" {picture.glyphs.dot} ".join(said))
+        parts = [f"{len(marks)} marked"] if marks else []
+        parts += [f"{busy} busy"] if busy else []
+        parts += [f"{paused} paused"] if paused else []
+        self.table.set_title("Workers", f" {view_model.glyphs.dot} ".join(parts))
         self.table.set_rows(
             list(rows),
-            lambda row: worker_cells(*rows[row], picture.glyphs),
-            empty=why_empty(picture, "Workers") or workers_empty(picture.view),
+            lambda row: worker_cells(*rows[row], view_model.glyphs),
+            empty=why_empty(view_model, "Workers") or workers_empty(view_model.view),
         )
-        newest = picture.view.freshest
+        newest = view_model.view.freshest
         counted = newest is not None and newest.report.copies_found and newest.report.health_age_s >= 0
         age = f"counted {fmt.duration(newest.report.health_age_s)} ago" if newest is not None and counted else ""
         self.reach.set_title("Copies, and which nodes reach each other", age)
-        self.reach.set_lines([*self._copies(picture), (), *reach_lines(reach_of(picture.view), picture.glyphs)])
-        list_weak(self.weak, self._weakest, picture, [self._none_weak(picture)])
+        self.reach.set_lines(
+            [*self._copies(view_model), (), *reach_lines(reach_of(view_model.view), view_model.glyphs)]
+        )
+        list_weak(self.weak, self._under_replicated, view_model, [self._empty_text(view_model)])
 
     @staticmethod
-    def _none_weak(picture: ViewModel) -> Cell:
-        if not any(copies >= 0 for copies in picture.keys.by_copies):
-            return cell("No key was counted yet." if picture.view.reports else "", "dim")
-        enough = "enough" if picture.wanted.chosen else str(picture.copies_wanted)
-        return cell(f"Every key that was counted has {enough} copies.", "good")
+    def _empty_text(view_model: ViewModel) -> Cell:
+        if not any(copies >= 0 for copies in view_model.keys.by_copies):
+            return cell("Copies have not been counted yet." if view_model.view.reports else "", "dim")
+        enough = "enough" if view_model.wanted.chosen else str(view_model.copies_wanted)
+        return cell(f"Every key counted so far has {enough} copies.", "good")
 
     @staticmethod
-    def _copies(picture: ViewModel) -> list[Cell]:
-        newest = picture.view.freshest
+    def _copies(view_model: ViewModel) -> list[Cell]:
+        newest = view_model.view.freshest
         if newest is None:
             return []
         if not newest.report.copies_found:
             return [cell("The leader has not counted the chunks yet.", "dim")]
-        line = heal_line(newest.report, picture.glyphs)
+        line = heal_line(newest.report, view_model.glyphs)
         return [
-            *histogram(newest.report, picture.glyphs, "", picture.way),
-            *([line, *outlook(picture, brackets=False)] if line else []),
+            *histogram(newest.report, view_model.glyphs, "", view_model.way),
+            *([line, *outlook(view_model, brackets=False)] if line else []),
         ]

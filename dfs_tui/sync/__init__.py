@@ -1,1 +1,1 @@
-"""Folders of this machine that are kept the same with the store."""
+"""The Folders view: the folders on this machine that are synced with a cluster."""

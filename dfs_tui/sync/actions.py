@@ -1,4 +1,4 @@
-"""What is done with synchronised folders: answers, conflicts, pauses, and new ones."""
+"""Actions on synced folders: add, pause and remove them, confirm mass deletions, and resolve conflicts."""
 
 from __future__ import annotations
 
@@ -20,33 +20,32 @@ if TYPE_CHECKING:
     from dfs_core.client.sync_service.conflicts import Kept
     from dfs_tui.sync.view import SyncedPane
 
-SHOWN_S, HIDDEN_S = 1.0, 30.0  # between two looks while the view is on screen, and otherwise
+SHOWN_S, HIDDEN_S = 1.0, 30.0  # polling interval while the view is shown, and while it is hidden
 
 
 class SyncedFolders(Controller):
-    """The list belongs to this machine: it is the same for all clusters."""
+    """The controller of the Folders view. The list of folders belongs to this machine, whichever cluster is shown."""
 
     def prepare(self) -> None:
-        self._looked_at = -HIDDEN_S
-        self._told: frozenset[str] = frozenset()  # folders of which was said that they wait
+        self._polled_at = -HIDDEN_S
+        self._reported_waiting: frozenset[str] = frozenset()  # folders already reported as waiting for a confirmation
 
     @property
     def pane(self) -> SyncedPane:
-        """The view."""
         from dfs_tui.sync.view import SyncedPane
 
         return self.app.main(SyncedPane, "#folders")
 
     def look_when_due(self) -> None:
-        """Read the states, often while they are on screen."""
+        """Reload the folders' status if the polling interval has passed, which is shorter while the view is shown."""
         if not self.app.is_drawn:
             return
         now, pause_s = self.bridge.now(), SHOWN_S if self.app.view_name == "folders" else HIDDEN_S
-        if now >= self._looked_at + pause_s:
-            self._looked_at = now
-            self.run(self._look(), "folders", "synced", exclusive=True)
+        if now >= self._polled_at + pause_s:
+            self._polled_at = now
+            self.run(self._poll(), "folders", "synced", exclusive=True)
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         known = await self.bridge.answer(tasks.folders())
         if not self.app.is_drawn:
             return
@@ -54,9 +53,9 @@ class SyncedFolders(Controller):
             self.pane.known = known
             self.app.draw_soon()
         waiting = {one.folder.path for one in known if one.state.state == "waits"} if not isinstance(known, str) else ()
-        for path in sorted(set(waiting) - self._told):
-            self.bridge.note(Level.WARNING, f"{tilde(path)} waits for your answer: 8 shows it")
-        self._told = frozenset(waiting)
+        for path in sorted(set(waiting) - self._reported_waiting):
+            self.bridge.note(Level.WARNING, f"{tilde(path)} needs your confirmation: press 8")
+        self._reported_waiting = frozenset(waiting)
 
     def _chosen(self) -> Synced | None:
         found = self.pane.selected
@@ -64,43 +63,45 @@ class SyncedFolders(Controller):
             self.say("No folder is selected; A adds one.", Level.WARNING)
         return found
 
-    # -- enter
+    # -- the enter key
 
     def open(self) -> None:
-        """Go to what there is to do about a folder, or answer its question."""
+        """Handle enter on a folder: open its pending confirmation if it has one, or else focus its list of issues."""
         chosen = self.pane.selected
         if chosen is not None and chosen.state.questions:
-            self._answer(chosen)
+            self._ask_confirmation(chosen)
         elif self.pane.shown:
             self.pane.matters.focus()
 
     def choose(self, row: str) -> None:
-        """Answer a question, or choose between two versions."""
-        chosen, matter = self.pane.selected, self.pane.shown.get(row)
-        if chosen is None or matter is None:
+        """Handle enter on an issue: ask the user to confirm a mass deletion, or to choose a version of a conflict."""
+        chosen, issue = self.pane.selected, self.pane.shown.get(row)
+        if chosen is None or issue is None:
             return
-        if matter.kind == "question":
-            self._answer(chosen)
-        elif matter.kind == "conflict":
-            self.run(self._compare(matter.path), "conflict")
+        if issue.kind == "question":
+            self._ask_confirmation(chosen)
+        elif issue.kind == "conflict":
+            self.run(self._compare(issue.path), "conflict")
         else:
-            self.say("There is nothing to decide about this one.")
+            self.say("This entry needs no decision.")
 
-    def _answer(self, one: Synced) -> None:
+    def _ask_confirmation(self, one: Synced) -> None:
         if self.app.read_only:
-            self.say("Answers are off with --read-only: leave (q) and open dfs-tui without it.", Level.WARNING)
+            self.say("Cannot confirm with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
             return
         text: list[str | Cell] = [f"{question.path}: {question.text}." for question in one.state.questions]
         answers: list[Answer] = []
         if wanted := wishes(one.state.questions):
             text += [(), f"D: they were deleted on purpose: {wanted}."]
-            answers.append(("D", "Delete everywhere", lambda: self._do(tasks.wish(self.bridge, one, "remove"))))
+            answers.append(
+                ("D", "Delete everywhere", lambda: self._run_and_poll(tasks.wish(self.bridge, one, "remove")))
+            )
         if one.folder.direction == "down" and wanted:
-            text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the store."]
+            text += [(), f"'dfs-core restore -r {shell_word(one.folder.key)}' brings them back to the cluster."]
         else:
-            text += [(), "B: they were not: each side gets what it lacks."]
-            answers.append(("B", "Bring back", lambda: self._do(tasks.wish(self.bridge, one, "keep"))))
-        text += [(), "If a disk is missing, connect it: then nobody has to answer."]
+            text += [(), "B: it was a mistake: each side gets the files it lacks."]
+            answers.append(("B", "Bring back", lambda: self._run_and_poll(tasks.wish(self.bridge, one, "keep"))))
+        text += [(), "If a disk is just not mounted, connect it: no answer is needed then."]
         self.confirm("What happened to these files?", text, *answers, danger=True)
 
     async def _compare(self, copy: str) -> None:
@@ -110,66 +111,68 @@ class SyncedFolders(Controller):
         if isinstance(found, str):
             self.say(found, Level.WARNING)
             return
-        self.show_dialog(ConflictDialog(*found, self.glyphs), partial(self._settle, copy))
+        self.show_dialog(ConflictDialog(*found, self.glyphs), partial(self._resolve, copy))
 
-    def _settle(self, copy: str, kept: str | None) -> None:
-        if kept is not None and self.app.read_only:
-            self.say("Choosing is off with --read-only: leave (q) and open dfs-tui without it.", Level.WARNING)
-        elif kept is not None:
-            self._do(tasks.settle(self.bridge, copy, cast("Kept", kept)))
+    def _resolve(self, copy: str, choice: str | None) -> None:
+        if choice is not None and self.app.read_only:
+            self.say("Cannot choose with --read-only: quit (q) and run dfs-tui without it.", Level.WARNING)
+        elif choice is not None:
+            self._run_and_poll(tasks.settle(self.bridge, copy, cast("Kept", choice)))
 
-    # -- keys
+    # -- key bindings
 
     def do_pause_folder(self) -> None:
         if (one := self._chosen()) is not None:
-            self._do(tasks.pause(self.bridge, one))
+            self._run_and_poll(tasks.pause(self.bridge, one))
 
     def do_run_folder(self) -> None:
         if (one := self._chosen()) is not None:
-            self._do(tasks.wish(self.bridge, one, "run"))
+            self._run_and_poll(tasks.wish(self.bridge, one, "run"))
 
     def do_remove_folder(self) -> None:
         if (one := self._chosen()) is None:
             return
-        text = ["All its files stay, here and in the store. Changes no longer go from one side to the other."]
-        title = f"Keep {tilde(one.folder.path)} the same no more?"
-        self.confirm(title, text, ("R", "Remove from the list", lambda: self._do(tasks.remove(self.bridge, one))))
+        text = ["All its files are kept, here and in the cluster. Changes are no longer synced."]
+        title = f"Stop syncing {tilde(one.folder.path)}?"
+        self.confirm(
+            title, text, ("R", "Remove from the list", lambda: self._run_and_poll(tasks.remove(self.bridge, one)))
+        )
 
     def do_add_folder(self) -> None:
         from dfs_tui.widgets.path_dialogs import PlaceDialog
 
         clusters = self.app.clusters
         if clusters.place == DEMO:
-            self.say("No folder is kept the same with the demo: it is deleted when you leave.", Level.WARNING)
+            self.say("Cannot sync with the demo cluster: it is deleted when you quit.", Level.WARNING)
             return
         cluster = fmt.clip_middle(fmt.printable(clusters.shown), 20, self.glyphs.ellipsis)
 
-        def effect(typed: str) -> list[Cell]:
+        def preview(typed: str) -> list[Cell]:
             return [
-                cell(f"It is kept the same with the folder of its name in {cluster or 'the store'}.", "dim"),
-                cell("'dfs-core folder add' takes another name, and excludes.", "dim"),
+                cell(f"It is synced with the folder of the same name in {cluster or 'the cluster'}.", "dim"),
+                cell("For a different name or excludes, use 'dfs-core folder add'.", "dim"),
             ]
 
-        def ending() -> list[Cell]:
+        def footer() -> list[Cell]:
             return [(), PlaceDialog.buttons([("enter", "Add"), ("tab", "complete"), ("esc", "Cancel")])]
 
-        dialog = PlaceDialog("Keep a folder the same", "folder", "~/", list_folder, str, effect, ending, self.glyphs)
+        dialog = PlaceDialog("Sync a folder", "folder", "~/", list_folder, str, preview, footer, self.glyphs)
         self.ask(dialog, lambda path: self.run(self._add(path, clusters.place), "add folder"))
 
-    async def _add(self, path: str, place: str) -> None:
-        found = await self.bridge.answer(tasks.examined(path, place, self.app.clusters.operator_folder))
+    async def _add(self, path: str, location: str) -> None:
+        found = await self.bridge.answer(tasks.examined(path, location, self.app.clusters.operator_folder))
         if isinstance(found, str):
             self.bridge.note(Level.ERROR, found)
             return
         if not found.doubt:
-            self._do(tasks.add(self.bridge, found))
+            self._run_and_poll(tasks.add(self.bridge, found))
             return
         text = [f"{found.doubt[:1].upper()}{found.doubt[1:]}."]
-        self.confirm("Add it all the same?", text, ("A", "Add", lambda: self._do(tasks.add(self.bridge, found))))
+        self.confirm("Add it anyway?", text, ("A", "Add", lambda: self._run_and_poll(tasks.add(self.bridge, found))))
 
-    def _do(self, done: Coroutine[Any, Any, None]) -> None:
+    def _run_and_poll(self, task: Coroutine[Any, Any, None]) -> None:
         async def then() -> None:
-            await done
-            self._looked_at = -HIDDEN_S
+            await task
+            self._polled_at = -HIDDEN_S
 
         self.run(then(), "folder")

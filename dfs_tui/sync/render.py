@@ -1,4 +1,4 @@
-"""Rows and texts of the view Folders, and two versions of a file side by side."""
+"""Render the tables of the Folders view, and the side-by-side comparison of a conflict's two versions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dfs_tui.sync.state import FolderIssue, Synced
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import NOTHING, Cell, Column, Glyphs, Row, Tone, cell
 
-LINES_MAX = 5000  # of each version
+LINES_MAX = 5000  # lines compared per version
 FOLDER_COLUMNS = (
     Column("folder", "FOLDER", 16, flex=2),
     Column("key", "KEY", 10, flex=1, priority=1),
@@ -34,7 +34,7 @@ _KINDS: dict[str, Tone] = {"question": "bad", "conflict": "warn", "problem": "wa
 
 
 def folder_cells(one: Synced, glyphs: Glyphs) -> Row:
-    """One row."""
+    """Return the cells of one row in the table of synced folders."""
     folder, state = one
     sign = getattr(glyphs, _SIGNS.get(state.state, "queued"))
     return {
@@ -48,40 +48,43 @@ def folder_cells(one: Synced, glyphs: Glyphs) -> Row:
     }
 
 
-def matter_cells(matter: FolderIssue) -> Row:
-    """One row."""
-    text = fmt.printable(matter.text)
-    is_done = matter.kind == "recent"
+def matter_cells(issue: FolderIssue) -> Row:
+    """Return the cells of one row in the table of a folder's issues and recent changes."""
+    text = fmt.printable(issue.text)
+    is_done = issue.kind == "recent"
     return {
-        "what": cell(matter.what, "dim" if is_done else _KINDS[matter.kind]),
-        ">text" if matter.kind in ("question", "problem") else "text": cell(text, "dim" if is_done else ""),
-        "size": cell(fmt.size(matter.size) if matter.size >= 0 else ""),
-        "at": cell(fmt.when(matter.at_ms / 1000) if matter.at_ms else "", "dim"),
+        "what": cell(issue.what, "dim" if is_done else _KINDS[issue.kind]),
+        ">text" if issue.kind in ("question", "problem") else "text": cell(text, "dim" if is_done else ""),
+        "size": cell(fmt.size(issue.size) if issue.size >= 0 else ""),
+        "at": cell(fmt.when(issue.at_ms / 1000) if issue.at_ms else "", "dim"),
     }
 
 
 def nothing_synced(known: Sequence[Synced] | str | None, *, changeable: bool) -> list[Cell]:
-    """Shown if there is no folder."""
+    """Return the placeholder text for an empty table of folders. `known` is None while loading, or an error message."""
     if known is None:
-        return [cell("Looking ...", "dim")]
+        return [cell("Loading ...", "dim")]
     if isinstance(known, str):
         return [cell(fmt.printable(known), "bad")]
     return [
-        cell("No folder of this machine is kept the same by itself.", "strong"),
+        cell("No folder on this machine is synced automatically.", "strong"),
         (),
         (("A" if changeable else "'dfs-core folder add'", "accent"), (" adds one, such as ~/Documents.", "")),
-        cell("Do the same on your other machines, and each has what you change on the others."),
+        cell("Add it on your other machines too, and each gets the changes from the others."),
     ]
 
 
 def stopped_text(*, changeable: bool) -> str:
-    """Why nothing is kept the same, and what helps."""
-    said = f"{STOPPED.partition(':')[0]}: R starts it" if changeable else STOPPED
-    return f"{said[:1].upper()}{said[1:]}."
+    """Return the message that the sync service is not running, and how to start it."""
+    text = f"{STOPPED.partition(':')[0]}: R starts it" if changeable else STOPPED
+    return f"{text[:1].upper()}{text[1:]}."
 
 
 class Version(NamedTuple):
-    """One of two versions. `text` None: it cannot be shown line by line. `size` -1: it is gone."""
+    """One of the two versions of a file in a conflict.
+
+    `text` is None if the file cannot be shown as text. `size` is -1 if the file is missing or unreadable.
+    """
 
     name: str
     size: int
@@ -90,17 +93,19 @@ class Version(NamedTuple):
 
 
 def beside(current: Version, copy: Version) -> Iterator[Row]:
-    """Both versions, with equal lines in the same row."""
+    """Yield table rows that show both versions side by side, with matching lines aligned."""
 
     def row(left: Cell, right: Cell) -> Row:
         return {"current": left, "copy": right}
 
     both = current, copy
     yield row(*(cell(fmt.printable(one.name), "strong") for one in both))
-    yield row(*(cell(_facts(one), "dim") for one in both))
+    yield row(*(cell(_describe(one), "dim") for one in both))
     yield row(NOTHING, NOTHING)
     if current.text is None or copy.text is None:
-        yield row(*(cell("is not text" if one.text is None and one.size >= 0 else "", "dim") for one in both))
+        yield row(
+            *(cell("cannot be shown as text" if one.text is None and one.size >= 0 else "", "dim") for one in both)
+        )
         return
     old, new = (one.text.splitlines()[:LINES_MAX] for one in both if one.text is not None)
     for how, start, end, first, last in SequenceMatcher(None, old, new).get_opcodes():
@@ -112,10 +117,10 @@ def beside(current: Version, copy: Version) -> Iterator[Row]:
             )
 
 
-def _facts(version: Version) -> str:
+def _describe(version: Version) -> str:
     if version.size < 0:
-        return "is gone"
-    return f"{fmt.size(version.size)}, changed {fmt.when(version.wall_s)}"
+        return "no longer exists"
+    return f"{fmt.size(version.size)}, modified {fmt.when(version.wall_s)}"
 
 
 def _line(lines: Sequence[str], at: int, end: int, tone: Tone) -> Cell:

@@ -1,4 +1,4 @@
-"""What is known of the synchronised folders of this machine, and what there is to say about one."""
+"""The status of this machine's synced folders, and the list of issues shown for each."""
 
 from __future__ import annotations
 
@@ -14,14 +14,18 @@ Kind = Literal["question", "conflict", "problem", "pending", "recent"]
 
 
 class Synced(NamedTuple):
-    """A folder with its state."""
+    """A synced folder's configuration together with its current status."""
 
     folder: SyncedFolder
     state: FolderState
 
 
 class FolderIssue(NamedTuple):
-    """Something about a folder, with a row of its own. `what`: as in `sync`; `path`: of a conflict copy."""
+    """One row in a folder's detail table: a question, a conflict, a problem, or a pending or recent change.
+
+    `what` is a short label; for a change, it is the action as `dfs-core sync` names it. `path` is the path of the
+    conflict copy, for conflicts only.
+    """
 
     kind: Kind
     what: str
@@ -36,21 +40,21 @@ class FolderIssue(NamedTuple):
 
 
 def matters(one: Synced) -> Iterator[FolderIssue]:
-    """What needs somebody comes first, then what is under way, then what was done."""
+    """Yield a folder's detail rows: first those that need attention, then pending changes, then recent changes."""
     state = one.state
     for question in state.questions:
-        yield FolderIssue("question", "asks", f"{question.path}: {question.text}")
+        yield FolderIssue("question", "question", f"{question.path}: {question.text}")
     if state.problem:
-        yield FolderIssue("problem", "not now", state.problem)
+        yield FolderIssue("problem", "problem", state.problem)
     for note in state.notes:
         yield FolderIssue("problem", "note", note)
     for copy in state.conflicts:
         path = Path(copy)
-        place = path.with_name(original_name(path.name) or path.name)
-        shown = place.relative_to(one.folder.path) if place.is_relative_to(one.folder.path) else place
+        original = path.with_name(original_name(path.name) or path.name)
+        shown = original.relative_to(one.folder.path) if original.is_relative_to(one.folder.path) else original
         yield FolderIssue("conflict", "2 versions", str(shown), path=copy)
     for text in state.problems:
-        yield FolderIssue("problem", "not now", text)
+        yield FolderIssue("problem", "problem", text)
     for left in state.pending:
         yield FolderIssue("pending", left.act, left.name, left.size)
     for done in state.recent:
@@ -58,5 +62,7 @@ def matters(one: Synced) -> Iterator[FolderIssue]:
 
 
 def wishes(questions: tuple[Question, ...]) -> str:
-    """What deleting everywhere would do; empty: it is no possible answer."""
+    """Describe what confirming the deletions in `questions` would do. An empty string means that none can be
+    confirmed.
+    """
     return " and ".join(question.wish for question in questions if question.wish)

@@ -1,4 +1,4 @@
-"""Reads and changes the list of synchronised folders, and the files of a conflict. All of it is on this machine."""
+"""Background tasks that read and edit the list of synced folders and resolve conflicts, all on this machine."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ CHOICES = {"current": "keep the current version", "copy": "keep the other versio
 R = TypeVar("R")
 
 
-async def _here(work: Callable[[], R], timeout_s: float = READ_S) -> R:
-    """Run blocking work. SourceError: it failed."""
+async def _run_blocking(work: Callable[[], R], timeout_s: float = READ_S) -> R:
+    """Run the blocking function `work` in a thread. Raises SourceError if it raises a DfsError or times out."""
     try:
         return await with_deadline(timeout_s, work)
     except DfsError as error:
@@ -39,35 +39,41 @@ async def _here(work: Callable[[], R], timeout_s: float = READ_S) -> R:
 
 
 async def folders() -> tuple[Synced, ...]:
-    """All folders with their states. SourceError."""
-    return await _here(lambda: tuple(Synced(one, state_now(one)) for one in listed()))
+    """Return all synced folders with their current status. Raises SourceError if the list cannot be read."""
+    return await _run_blocking(lambda: tuple(Synced(one, state_now(one)) for one in listed()))
 
 
-def reach_of(place: str, operator_folder: str) -> NodeTarget:
-    """How the service for folders reaches the cluster at `place` (see `cluster.places`). Blocks. ConfigError."""
+def reach_of(location: str, operator_folder: str) -> NodeTarget:
+    """Return how the sync service should connect to the cluster at `location` (see `cluster.connect`).
+
+    Does blocking I/O. Raises ConfigError if the default node's data directory or the local cluster cannot be read.
+    """
     from dfs_core.local import LocalCluster
 
     own = own_node()
-    if not place:  # without a node of this machine's own, any of the local cluster is the usual one
+    if not location:  # if this machine has no default node, any node of the local cluster is the default
         nodes = LocalCluster().nodes() if own is not None else []
         return NodeTarget(data_dir=nodes[0].data_dir) if nodes else NodeTarget()
-    if is_elsewhere(place):
+    if is_elsewhere(location):
         folder = given_path(operator_folder) if operator_folder else operator_dir()
-        return NodeTarget(connect=place, operator_dir=str(folder.absolute()))
-    path = given_path(place).absolute()
+        return NodeTarget(connect=location, operator_dir=str(folder.absolute()))
+    path = given_path(location).absolute()
     if own is not None and path == own.absolute():
         return NodeTarget()
     return NodeTarget(data_dir=str(path)) if path.is_dir() else NodeTarget(control=str(path))
 
 
-async def examined(path: str, place: str, operator_folder: str) -> Examined:
-    """Look whether a folder can be added to the cluster at `place`, with its name as the key. SourceError."""
+async def examined(path: str, location: str, operator_folder: str) -> Examined:
+    """Check whether the folder `path` can be synced with the cluster at `location`, using its name as the key.
+
+    Raises SourceError if it cannot, or if the cluster is unreachable.
+    """
     from dfs_core.client.sync_service.add import examine, wanted_folder
     from dfs_core.client.sync_service.connections import connect
 
     try:
-        reach = await _here(lambda: reach_of(place, operator_folder))
-        wanted = await _here(lambda: wanted_folder(Path(path).expanduser(), "", reach=reach))
+        reach = await _run_blocking(lambda: reach_of(location, operator_folder))
+        wanted = await _run_blocking(lambda: wanted_folder(Path(path).expanduser(), "", reach=reach))
         async with await connect(wanted.reach) as client:
             return await examine(client, wanted)
     except DfsError as error:
@@ -75,28 +81,31 @@ async def examined(path: str, place: str, operator_folder: str) -> Examined:
 
 
 async def add(bridge: Bridge, found: Examined) -> None:
-    """Keep a new folder the same from now on."""
+    """Add a folder to the list of synced folders, and make sure that the sync service is running."""
     from dfs_core.client.sync_service.add import add as add_to_list
 
     path = found.folder.path
     with bridge.doing(f"dfs-core folder add {shell_word(path)}", path) as doing:
-        await _here(lambda: add_to_list(found.folder))
-        said = found.note or f"{tilde(path)} is kept the same with {found.folder.key}/ from now on"
-        doing.said = await _keep_running() or said
+        await _run_blocking(lambda: add_to_list(found.folder))
+        message = found.note or f"{tilde(path)} is now synced with {found.folder.key}/"
+        doing.said = await _keep_running() or message
 
 
 async def pause(bridge: Bridge, one: Synced) -> None:
-    """Pause a folder, or end that."""
+    """Pause syncing a folder, or resume it if it is paused."""
     paused = one.state.state != "paused"
     line = f"dfs-core folder {'pause' if paused else 'resume'} {shell_word(one.folder.key)}"
     with bridge.doing(line, one.folder.path) as doing:
         await _change(one, lambda known: [msgspec.structs.replace(known, paused=paused)])
         hint = "" if paused else await _keep_running()
-        doing.said = hint or f"{tilde(one.folder.path)} {'is paused; P ends that' if paused else 'goes on'}"
+        doing.said = hint or f"{tilde(one.folder.path)} {'is paused; P resumes it' if paused else 'has resumed'}"
 
 
 async def wish(bridge: Bridge, one: Synced, act: str) -> None:
-    """Compare a folder now ("run"), or follow an answer to its questions ("remove", "keep")."""
+    """Send a request for one folder to the sync service.
+
+    `act` is "run" to compare it now, "remove" to confirm a mass deletion, or "keep" to bring the files back.
+    """
     option = {"remove": " --delete", "keep": " --bring-back"}.get(act, "")
     with bridge.doing(f"dfs-core folder resume {shell_word(one.folder.key)}{option}", one.folder.path) as doing:
         await _change(one, lambda known: [wishing(known, act, answered(one.state.questions))])
@@ -104,55 +113,60 @@ async def wish(bridge: Bridge, one: Synced, act: str) -> None:
 
 
 async def remove(bridge: Bridge, one: Synced) -> None:
-    """Keep a folder the same no more."""
+    """Stop syncing a folder. Its files are kept on both sides."""
     with bridge.doing(f"dfs-core folder remove {shell_word(one.folder.key)}", one.folder.path) as doing:
         await _change(one, lambda _: [])
-        doing.said = f"{tilde(one.folder.path)} is not kept the same any more; all files stay"
+        doing.said = f"{tilde(one.folder.path)} is no longer synced; all files are kept"
 
 
 async def _keep_running() -> str:
-    """Let the service run. Returns what the user must do for that; empty: nothing."""
+    """Make sure that the sync service is running. Return instructions if the user must act, or else an empty string."""
     from dfs_core.local import folder_service
 
-    return await _here(folder_service.keep_running, SERVICE_S)
+    return await _run_blocking(folder_service.keep_running, SERVICE_S)
 
 
 async def _change(one: Synced, change: Callable[[SyncedFolder], list[SyncedFolder]]) -> None:
-    """Put what `change` makes of the folder in its place in the list."""
+    """Replace the folder's entry in the saved list with the entries that `change` returns for it (none to remove
+    it).
+    """
 
     def save() -> None:
         with changing() as known:
             at = find(known, one.folder.path)
             known[at : at + 1] = change(known[at])
 
-    await _here(save)
+    await _run_blocking(save)
 
 
 async def versions(copy: str) -> tuple[Version, Version]:
-    """The file with the usual name, and the one that was set aside. SourceError."""
+    """Read both versions of a conflict: the file with the original name, and the conflict copy at the path `copy`.
+
+    Raises SourceError if reading them times out.
+    """
     from dfs_core.client.sync_service.conflicts import original_of
 
-    return await _here(lambda: (_version(original_of(Path(copy))), _version(Path(copy))))
+    return await _run_blocking(lambda: (_version(original_of(Path(copy))), _version(Path(copy))))
 
 
 def _version(path: Path) -> Version:
-    """Blocks."""
+    """Read one version of a file in a conflict. Does blocking I/O."""
     try:
-        facts = path.stat()
-        data = path.read_bytes() if facts.st_size <= TEXT_BYTES_MAX else b"\0"
+        stat = path.stat()
+        data = path.read_bytes() if stat.st_size <= TEXT_BYTES_MAX else b"\0"
     except OSError:
         return Version(path.name, -1, 0.0, None)
     try:
         text = None if b"\0" in data else data.decode("utf-8")
     except UnicodeDecodeError:
         text = None
-    return Version(path.name, facts.st_size, facts.st_mtime, text)
+    return Version(path.name, stat.st_size, stat.st_mtime, text)
 
 
 async def settle(bridge: Bridge, copy: str, kept: Kept) -> None:
-    """End a conflict."""
+    """Resolve the conflict whose conflict copy is at the path `copy`, keeping the version or versions `kept`."""
     from dfs_core.client.sync_service.conflicts import choose
 
     with bridge.doing(f"{CHOICES[kept]} of {copy}", copy) as doing:
-        left = (await _here(lambda: choose(Path(copy), kept))).name
-        doing.said = f"{left} is the other version" if kept == "both" else f"{left} is the only version now"
+        name = (await _run_blocking(lambda: choose(Path(copy), kept))).name
+        doing.said = f"The other version is kept as {name}" if kept == "both" else f"{name} is the only version now"

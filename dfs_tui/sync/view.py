@@ -1,4 +1,4 @@
-"""8 Folders: what this machine keeps the same, and below it what there is to do about the selected one."""
+"""The Folders view (tab 8): this machine's synced folders, and below them the issues of the selected folder."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class SyncedPane(Pane):
-    """The folders are those of this machine, whatever cluster is on screen."""
+    """The Folders view. It lists this machine's synced folders, whichever cluster the dashboard is showing."""
 
     view = "folders"
     reported = False
@@ -41,8 +41,8 @@ class SyncedPane(Pane):
         super().__init__(VirtualTable("synced", FOLDER_COLUMNS, sorts="rows", noun="folder"))
         self.matters = VirtualTable("matters", MATTER_COLUMNS, follow="start", noun="file")
         self.boxes.append(self.matters)
-        self.known: Sequence[Synced] | str | None = None  # a text says why they are not known; None: not looked yet
-        self.shown: dict[str, FolderIssue] = {}  # about the selected folder, by row
+        self.known: Sequence[Synced] | str | None = None  # the folders, an error message, or None before the first poll
+        self.shown: dict[str, FolderIssue] = {}  # the selected folder's issues, by row id
 
     @property
     def selected(self) -> Synced | None:
@@ -50,26 +50,28 @@ class SyncedPane(Pane):
         known = () if self.known is None or isinstance(self.known, str) else self.known
         return next((one for one in known if one.folder.id == self.table.cursor_id), None)
 
-    def show(self, picture: ViewModel) -> None:
+    def show(self, view_model: ViewModel) -> None:
         known = self.known
         folders = {} if known is None or isinstance(known, str) else {one.folder.id: one for one in known}
         stopped = any(one.state.state == "stopped" for one in folders.values())
-        about = "of this machine, kept the same with the store"
-        self.table.set_title("Folders", stopped_text(changeable=picture.changeable) if stopped else about)
+        about = "on this machine, synced with the cluster"
+        self.table.set_title("Folders", stopped_text(changeable=view_model.changeable) if stopped else about)
         self.table.set_rows(
             list(folders),
-            lambda row: folder_cells(folders[row], picture.glyphs),
-            empty=nothing_synced(known, changeable=picture.changeable),
+            lambda row: folder_cells(folders[row], view_model.glyphs),
+            empty=nothing_synced(known, changeable=view_model.changeable),
         )
         chosen = self.selected
-        self.shown = {matter.id: matter for matter in matters(chosen)} if chosen is not None else {}
+        self.shown = {issue.id: issue for issue in matters(chosen)} if chosen is not None else {}
         self.matters.set_title(fmt.printable(tilde(chosen.folder.path)) if chosen is not None else "", "")
         empty = [cell("Nothing has happened yet." if chosen is not None else "", "dim")]
         self.matters.set_rows(list(self.shown), lambda row: matter_cells(self.shown[row]), empty=empty)
 
 
 class ConflictDialog(ListDialog[str]):
-    """Both versions of a file. Returns `current`, `copy` or `both`."""
+    """A dialog that compares both versions of a conflicting file. Its result says which to keep: "current", "copy" or
+    "both".
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("1", "keep('current')", show=False),
@@ -92,8 +94,8 @@ class ConflictDialog(ListDialog[str]):
         self.table.set_rows([str(number) for number in range(len(self._rows))], lambda row: self._rows[int(row)])
 
     def choose(self, row: str) -> None:
-        """Enter is no answer."""
+        """Ignore enter, so that no version is chosen by accident."""
 
     def action_keep(self, which: str) -> None:
-        """Close with this answer."""
+        """Close the dialog with `which` as the version to keep."""
         self.dismiss(which)

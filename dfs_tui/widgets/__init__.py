@@ -1,1 +1,1 @@
-"""Text, tables, fields and dialogs that know nothing of dfs."""
+"""Generic widgets that do not depend on the cluster: text, tables, input fields and dialogs."""

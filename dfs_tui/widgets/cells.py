@@ -1,4 +1,8 @@
-"""Cells, rows and columns: text with tones, cut to a width."""
+"""The building blocks of all text in the dashboard: styled cells, rows, column layout and glyphs.
+
+A `Cell` is a sequence of spans, each a text with a tone (a style name that the theme maps to a colour). All widths are
+in terminal cells, not characters.
+"""
 
 from __future__ import annotations
 
@@ -14,31 +18,33 @@ from rich.style import Style
 from dfs_tui.widgets.format import clip
 
 Tone = Literal["", "strong", "dim", "good", "warn", "bad", "accent"]
-Look = Tone | Style  # a style only where the theme has no say: in pictures and coloured code
+Look = Tone | Style  # a literal Style only where the theme does not apply: images and highlighted code
 Span = tuple[str, Look]
 Cell = tuple[Span, ...]
-# Cells by column name; a missing name is an empty cell. A name with ">" before it starts at that column and continues
-# to the end of the row, for sentences that do not fit a column. A name with "=" before it is not drawn: filters and
-# sorting use its full text instead of the shortened one on screen.
+# Maps column names to cells; a missing name is an empty cell. A cell under ">name" starts at that column and extends to
+# the end of the row, for sentences that do not fit in a column. A cell under "=name" is not drawn: it holds the full
+# text, which filtering and sorting use instead of the shortened text on screen.
 Row = Mapping[str, Cell]
 NOTHING: Cell = ()
 
 
 def cell(text: str, tone: Tone = "") -> Cell:
-    """A cell with one span."""
+    """Return a cell that consists of a single span."""
     return ((text, tone),)
 
 
 def text_of(spans: Cell) -> str:
-    """The text of a cell without tones."""
+    """Return the plain text of a cell, without styles."""
     return "".join(text for text, _ in spans)
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """One column. `width` is in cells; with `flex` it is the minimum, and the column takes the remaining space.
+    """The definition of a table column.
 
-    `priority`: 0 is always shown; the highest is left out first when the table is too narrow.
+    `width` is in terminal cells. If `flex` is set, `width` is the minimum, and the column gets a share of the spare
+    width in proportion to `flex`. If the table is too narrow, the column with the highest `priority` number is hidden
+    first; a column with priority 0 is never hidden.
     """
 
     name: str
@@ -51,7 +57,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A column with its actual width."""
+    """A column together with the width that the layout gave it."""
 
     column: Column
     width: int
@@ -61,17 +67,18 @@ GAP = 2  # blank cells between columns
 
 
 def fit(columns: Sequence[Column], width: int) -> tuple[Placed, ...]:
-    """The columns that fit into `width` cells, in order. If one of them is flexible, they fill it exactly.
+    """Lay out the columns that fit in `width` cells, in order. If any column is flexible, they fill the width exactly.
 
-    Columns are left out by priority, highest first. A column of priority 0 stays, and the caller may have to clip it.
+    Columns are dropped by `priority`, highest number first. Columns with priority 0 are never dropped, so the caller
+    may have to clip them.
     """
     kept = list(columns)
-    while _needed(kept) > width:
+    while _total_width(kept) > width:
         droppable = [column for column in kept if column.priority > 0]
         if not droppable:
             break
         kept.remove(max(droppable, key=lambda column: column.priority))
-    spare = max(width - _needed(kept), 0)
+    spare = max(width - _total_width(kept), 0)
     shares = sum(column.flex for column in kept)
     placed: list[Placed] = []
     for column in kept:
@@ -84,60 +91,61 @@ def fit(columns: Sequence[Column], width: int) -> tuple[Placed, ...]:
     return tuple(placed)
 
 
-def widened(columns: Sequence[Column], name: str, texts: Iterable[str], most: int) -> tuple[Column, ...]:
-    """The columns, with the one called `name` wide enough for these texts, but at most `most` cells."""
-    wanted = min(max(map(cell_len, texts), default=0), most)
+def widened(columns: Sequence[Column], name: str, texts: Iterable[str], max_width: int) -> tuple[Column, ...]:
+    """Return `columns` with the column `name` widened to fit the longest of `texts`, up to `max_width` cells."""
+    wanted = min(max(map(cell_len, texts), default=0), max_width)
     return tuple(
         replace(column, width=max(column.width, wanted)) if column.name == name else column for column in columns
     )
 
 
-def _needed(columns: Sequence[Column]) -> int:
+def _total_width(columns: Sequence[Column]) -> int:
     return sum(column.width for column in columns) + GAP * max(len(columns) - 1, 0)
 
 
 def clip_cell(spans: Cell, width: int, ellipsis: str = "…") -> tuple[Cell, int]:
-    """Clip `spans` to `width` cells. Returns them and their width. An ellipsis marks a cut."""
+    """Clip `spans` to `width` cells, marking a cut with an ellipsis. Return the clipped spans and their width."""
     total = sum(len(text) if text.isascii() else cell_len(text) for text, _ in spans)
     if total <= width:
         return spans, total
     kept: list[Span] = []
-    room = width
+    remaining = width
     for text, tone in spans:
         length = cell_len(text)
-        if length <= room - len(ellipsis):
+        if length <= remaining - len(ellipsis):
             kept.append((text, tone))
-            room -= length
+            remaining -= length
             continue
-        cut = clip(text + ellipsis, room, ellipsis)
+        cut = clip(text + ellipsis, remaining, ellipsis)
         kept.append((cut, tone))
-        room -= cell_len(cut)
+        remaining -= cell_len(cut)
         break
-    return tuple(kept), width - room
+    return tuple(kept), width - remaining
 
 
-@lru_cache(256)  # texts that stay on screen are wrapped every second
+@lru_cache(256)  # text that stays on screen is wrapped again every second
 def wrap_cell(spans: Cell, width: int) -> Sequence[Cell]:
-    """Wrap `spans` at spaces to lines of at most `width` cells. A longer word stays in one piece. Spaces
-    at the end of a line that is too long are left out.
+    """Wrap `spans` at spaces into lines of at most `width` cells.
+
+    A word longer than `width` is not split. Trailing spaces are removed from a line that would otherwise be too long.
     """
     lines: list[list[Span]] = [[]]
-    room = width
+    remaining = width
     for word in _words(spans):
         length = sum(cell_len(text) for text, _ in word)
         last = word[-1][0]
-        if lines[-1] and length - (len(last) - len(last.rstrip(" "))) > room:
+        if lines[-1] and length - (len(last) - len(last.rstrip(" "))) > remaining:
             lines.append([])
-            room = width
+            remaining = width
         lines[-1] += word
-        room -= length
-        if room < 0:
+        remaining -= length
+        if remaining < 0:
             lines[-1] = _stripped(lines[-1])
     return tuple(tuple(line) for line in lines)
 
 
 def _stripped(line: list[Span]) -> list[Span]:
-    """The line without the spaces at its end."""
+    """Remove trailing spaces from `line` in place, and return it."""
     while line and line[-1][0].endswith(" "):
         text, tone = line.pop()
         if kept := text.rstrip(" "):
@@ -146,7 +154,7 @@ def _stripped(line: list[Span]) -> list[Span]:
 
 
 def _words(spans: Cell) -> Iterator[list[Span]]:
-    """Words with the spaces after them. A word may have several tones."""
+    """Yield each word with its trailing spaces, as a list of spans, because the tone can change within a word."""
     word: list[Span] = []
     for text, tone in spans:
         for part in re.findall(r"[^ ]* *", text):
@@ -161,10 +169,10 @@ def _words(spans: Cell) -> Iterator[list[Span]]:
 
 @dataclass(frozen=True, slots=True)
 class Glyphs:
-    """One set of glyphs. `box` is the border style of the screens.
+    """A set of symbols for the dashboard, either Unicode or ASCII. `box` is the name of the border style.
 
-    Every glyph is one cell wide, which a test checks; emoji are not, because terminals disagree about their width. A
-    glyph always stands beside a word, so nothing is shown by shape or colour alone.
+    Every glyph is one cell wide, which a test checks. Emoji are not used, because terminals disagree about their width.
+    A glyph always appears next to a word, so that no information is conveyed by shape or colour alone.
     """
 
     up: str
@@ -176,10 +184,10 @@ class Glyphs:
     attention: str
     leader: str
     cursor: str
-    full: str  # a cell of a progress bar: done
-    rest: str  # not done
-    safe: str  # safe, but without all copies
-    sent: str  # sent, but not known to be safe
+    full: str  # progress bar: done
+    rest: str  # progress bar: not done yet
+    safe: str  # progress bar: durable, but not all copies exist yet
+    sent: str  # progress bar: sent, but not yet known to be durable
     copy: str  # an existing copy
     no_copy: str  # a missing copy
     store: str
@@ -196,14 +204,14 @@ class Glyphs:
     crumb: str
     sort_up: str
     sort_down: str
-    rose: str  # beside a number that has increased
+    rose: str  # next to a number that has increased
     fell: str
     sparks: str  # eight heights, lowest first
     box: str
 
-    def way(self, way: int) -> str:
-        """The arrow beside a number that has changed, or a space."""
-        return self.rose if way > 0 else self.fell if way < 0 else " "
+    def way(self, direction: int) -> str:
+        """Return the up or down arrow for a number that has changed in `direction`, or a space if `direction` is 0."""
+        return self.rose if direction > 0 else self.fell if direction < 0 else " "
 
 
 UNICODE = Glyphs(
@@ -224,7 +232,7 @@ ASCII = Glyphs(
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """One line of a menu. `why_not` is empty if it can be chosen."""
+    """A menu item. `why_not` is the reason why it is disabled, or empty if it can be chosen."""
 
     id: str
     key: str

@@ -1,4 +1,4 @@
-"""Bars and graphs made of characters."""
+"""Progress bars, sparklines and graphs drawn with text characters."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dfs_tui.widgets.cells import Cell, Glyphs, Span, Tone
 
 
 def bar(share: float, width: int, glyphs: Glyphs, tone: Tone = "accent") -> Cell:
-    """A bar with `share` of `width` cells filled. It is empty only at 0 and full only at 1."""
+    """Return a bar of `width` cells, filled to the fraction `share`. It looks empty only at 0 and full only at 1."""
     share = min(max(share, 0.0), 1.0)
     filled = round(share * width)
     if share > 0:
@@ -20,23 +20,27 @@ def bar(share: float, width: int, glyphs: Glyphs, tone: Tone = "accent") -> Cell
 
 
 def layers(shares: Sequence[tuple[float, str, Tone]], width: int, glyphs: Glyphs) -> Cell:
-    """Several shares of the same total in one bar, the smallest first, each rounded down.
+    """Return a stacked bar that shows several fractions of the same total.
 
-    Only the last one is drawn as in `bar`: a cell as soon as it has begun, and one left while it is unfinished.
+    `shares` holds (fraction, glyph, tone) tuples, smallest fraction first. Each fraction is rounded down, except the
+    last, which is rounded as in `bar`: it fills at least one cell if above 0, and leaves at least one empty if below 1.
     """
-    outer, sign, tone = shares[-1]
+    outer, outer_glyph, tone = shares[-1]
     (filled, _), rest = bar(outer, width, glyphs, tone)
     drawn: list[Span] = []
     at = 0
-    for share, mark, its_tone in shares[:-1]:
+    for share, glyph, layer_tone in shares[:-1]:
         upto = min(max(int(share * width), at), len(filled))
-        drawn.append((mark * (upto - at), its_tone))
+        drawn.append((glyph * (upto - at), layer_tone))
         at = upto
-    return (*(span for span in drawn if span[0]), (sign * (len(filled) - at), tone), rest)
+    return (*(span for span in drawn if span[0]), (outer_glyph * (len(filled) - at), tone), rest)
 
 
 def copies(found: int, wanted: int, glyphs: Glyphs) -> Cell:
-    """One dot for each copy, hollow if it is missing; more than five as a number. -1 is unknown."""
+    """Return one dot per copy, hollow for each missing one, or "found/wanted" if more than five copies are wanted.
+
+    `found` is -1 if the number of copies is unknown.
+    """
     if found < 0:
         return ((f"? of {wanted}", "dim"),)
     tone: Tone = "good" if found >= wanted else "bad" if found == 0 else "warn"
@@ -50,12 +54,13 @@ def copies(found: int, wanted: int, glyphs: Glyphs) -> Cell:
     return tuple(spans)
 
 
-def sparks(values: Sequence[float], width: int, glyphs: Glyphs, least: float = 0.0) -> str:
-    """The last `width` values as heights relative to their maximum, or to `least` if they are all lower. Aligned to
-    the right.
+def sparks(values: Sequence[float], width: int, glyphs: Glyphs, min_scale: float = 0.0) -> str:
+    """Return a right-aligned sparkline of the last `width` values.
+
+    The full height corresponds to the largest value, or to `min_scale` if that is larger.
     """
     shown = list(values)[-width:]
-    top = max(*shown, least, 0.0)
+    top = max(*shown, min_scale, 0.0)
     steps = len(glyphs.sparks)
     drawn = "".join(
         glyphs.sparks[min(int(value / top * steps), steps - 1)] if top > 0 else glyphs.sparks[0] for value in shown
@@ -70,7 +75,7 @@ _LABEL = 9
 
 
 def _braille(left: tuple[int, ...], right: tuple[int, ...]) -> list[list[str]]:
-    """The Braille character for every filling of its left and right column."""
+    """Build a table of Braille characters, indexed by the number of dots set in the left and the right column."""
     codes = [[sum(left[:first]) + sum(right[:second]) for second in range(_STEPS + 1)] for first in range(_STEPS + 1)]
     return [[chr(0x2800 + code) if code else " " for code in line] for line in codes]
 
@@ -81,34 +86,34 @@ _UP, _DOWN = _braille(_LEFT, _RIGHT), _braille(_LEFT[::-1], _RIGHT[::-1])
 def graph_lines(
     up: Sequence[float], down: Sequence[float], width: int, height: int, glyphs: Glyphs, tones: tuple[Tone, Tone]
 ) -> list[Cell]:
-    """A mirrored graph of `height` lines: one curve grows up from the middle, the other down, in the same scale.
+    """Return a mirrored graph of `height` lines: `up` grows upwards from the middle and `down` downwards, on one scale.
 
-    A Braille cell has two samples side by side, each in four steps. With ASCII, a cell has one sample.
+    A Braille cell shows two samples side by side, each at one of four heights. In ASCII mode, a cell shows one sample.
     """
-    room = max(width - _LABEL, 4)
+    plot_width = max(width - _LABEL, 4)
     upper = max((height + 1) // 2, 1)
     lower = max(height - upper, 0)
-    top = _nice(max(max(up, default=0.0), max(down, default=0.0)))
+    top = _round_scale(max(max(up, default=0.0), max(down, default=0.0)))
     lines: list[Cell] = []
     for row in range(upper):
         label = f"{fmt.size_short(int(top))}/s" if row == 0 else ""
-        drawn = _row(up, room, upper, upper - 1 - row, top, glyphs, flipped=False)
+        drawn = _row(up, plot_width, upper, upper - 1 - row, top, glyphs, flipped=False)
         lines.append(((f"{label:>{_LABEL - 1}} ", "dim"), (drawn, tones[0])))
     for row in range(lower):
         label = f"{fmt.size_short(int(top))}/s" if row == lower - 1 and lower > 1 else ""
-        drawn = _row(down, room, lower, row, top, glyphs, flipped=True)
+        drawn = _row(down, plot_width, lower, row, top, glyphs, flipped=True)
         lines.append(((f"{label:>{_LABEL - 1}} ", "dim"), (drawn, tones[1])))
     return lines
 
 
 def rows_of(values: Sequence[float], width: int, height: int, top: float, glyphs: Glyphs) -> list[str]:
-    """One curve from 0 to `top` in `height` lines, the highest first."""
+    """Return a graph of `values` as `height` lines of text, top line first, on a scale from 0 to `top`."""
     scale = top or 1.0
     return [_row(values, width, height, row, scale, glyphs, flipped=False) for row in reversed(range(height))]
 
 
-def _nice(top: float) -> float:
-    """Round up to 1, 2, 5, 10 … KiB, MiB or GiB, so that the scale does not change with every sample."""
+def _round_scale(top: float) -> float:
+    """Round `top` up to 1, 2, 5, 10 … KiB, MiB or GiB, so that the scale does not change with every sample."""
     if top <= 0:
         return 1 << 20
     scale = 1.0
@@ -120,14 +125,14 @@ def _nice(top: float) -> float:
     return top
 
 
-def _row(values: Sequence[float], room: int, rows: int, row: int, top: float, glyphs: Glyphs, *, flipped: bool) -> str:
-    """One line of one half; row 0 is next to the middle."""
+def _row(values: Sequence[float], width: int, rows: int, row: int, top: float, glyphs: Glyphs, *, flipped: bool) -> str:
+    """Return one text line of a graph that is `rows` lines high. Row 0 is next to the baseline."""
     plain = glyphs.box == "ascii"
     per = 1 if plain else 2
-    shown = list(values)[-room * per :]
+    shown = list(values)[-width * per :]
     if not any(shown):
-        return " " * room
-    shown = [0.0] * (room * per - len(shown)) + shown
+        return " " * width
+    shown = [0.0] * (width * per - len(shown)) + shown
     steps = [_filled(value, top, rows, row) for value in shown]
     if plain:
         return "".join(glyphs.full if step * 2 >= _STEPS else " " for step in steps)
@@ -136,7 +141,9 @@ def _row(values: Sequence[float], room: int, rows: int, row: int, top: float, gl
 
 
 def _filled(value: float, top: float, rows: int, row: int) -> int:
-    """How many of the four steps of this row the value fills. Any traffic shows at least one."""
+    """Return how many of the four vertical steps in `row` the value fills. A positive value fills at least one in row
+    0.
+    """
     if value <= 0:
         return 0
     filled = min(max(round(value / top * rows * _STEPS) - row * _STEPS, 0), _STEPS)

@@ -1,4 +1,4 @@
-"""Dialogs with a few answers: confirm, type a name or a moment, choose from a menu."""
+"""Small dialogs: confirm an action, enter a name or a point in time, or choose from a menu."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ from dfs_tui.widgets.table import VirtualTable
 
 
 class ConfirmDialog(Dialog[str]):
-    """Returns the key of an answer, or None. Enter is never an answer, because it may have been pressed before the
-    dialog opened. `answers`: their keys and texts.
+    """A confirmation dialog. Its result is the shortcut of the chosen answer, or None if it was cancelled.
+
+    `answers` holds (shortcut, label) pairs. Enter never selects an answer, because the user may have pressed it before
+    the dialog opened.
     """
 
     def __init__(
@@ -37,16 +39,16 @@ class ConfirmDialog(Dialog[str]):
         self._text, self._below = Prose("confirm-text", text), Prose("confirm-below")
 
     def compose(self) -> ComposeResult:
-        self._say(())
+        self._show_hint(())
         yield self.frame(self.heading, self._text, self._below, danger=self._danger)
 
-    def _say(self, hint: Cell) -> None:
+    def _show_hint(self, hint: Cell) -> None:
         self._below.set_lines([hint, self.buttons([*self._answers, ("esc", "Cancel")])])
 
     def on_key(self, event: events.Key) -> None:
         if event.key == "enter":
             keys = " or ".join(f"{key} ({label})" for key, label in self._answers)
-            self._say(cell(f"Enter is no answer here: press {keys}.", "warn"))
+            self._show_hint(cell(f"Enter does not confirm: press {keys}.", "warn"))
         for key, _ in self._answers:
             if key in (event.key, event.character):
                 event.stop()
@@ -55,7 +57,7 @@ class ConfirmDialog(Dialog[str]):
 
 
 class AskDialog(Dialog[Result]):
-    """Asks for a line of text."""
+    """A dialog that prompts for one line of text."""
 
     takes_text = True
 
@@ -72,13 +74,14 @@ class AskDialog(Dialog[Result]):
         danger: bool = False,
         refusal: str = "",
     ) -> None:
-        """`read`: the result for a text; None: there is none. `effect`: the lines below a text.
+        """`parse` converts the typed text to the dialog's result, or returns None if the text is not valid.
 
-        `refusal`: said if enter is pressed without a result; empty: those lines say it.
+        `preview` returns the lines to show below the field for the typed text. `invalid_message` is shown if the user
+        presses enter on invalid text; leave it empty if the preview already explains the problem.
         """
         super().__init__(glyphs)
-        self.heading, self._danger, self._refusal = title, danger, refusal
-        self._read, self._effect = read, effect
+        self.heading, self._danger, self._invalid_message = title, danger, refusal
+        self._parse, self._preview = read, effect
         self.typed = field or Field(id="answer", compact=True, select_on_focus=False)
         self._above, self._below = [Prose("answer-above", above)] if above else [], Prose("answer-below")
         self._row = self.field(label, self.typed) if label else self.typed
@@ -97,54 +100,59 @@ class AskDialog(Dialog[Result]):
 
     def on_input_submitted(self, event: Input.Submitted) -> None:
         event.stop()
-        if (result := self._read(self.typed.value)) is not None:
+        if (result := self._parse(self.typed.value)) is not None:
             self.dismiss(result)
         else:
-            self.say(self._refusal)
+            self.say(self._invalid_message)
 
-    def say(self, trouble: str = "") -> None:
-        """Show what enter would do now, below what was wrong with it."""
-        self._below.set_lines([cell(trouble, "warn"), *self._effect(self.typed.value)])
+    def say(self, error: str = "") -> None:
+        """Redraw the lines below the field: the message `error`, if any, then the preview of what enter would do."""
+        self._below.set_lines([cell(error, "warn"), *self._preview(self.typed.value)])
 
 
 def ask_text(title: str, prompt: str, glyphs: Glyphs) -> AskDialog[str]:
-    """Asks for any text."""
+    """Return a dialog that prompts for arbitrary text."""
     buttons = Dialog.buttons([("enter", "Go on"), ("esc", "Cancel")])
     return AskDialog(title, "", str, lambda _: [buttons], glyphs, above=[prompt])
 
 
 def ask_name(name: str, text: Sequence[str | Cell], glyphs: Glyphs, *, verb: str = "Remove") -> AskDialog[str]:
-    """Asks for the name of what is removed for ever, which nobody types by habit."""
+    """Return a dialog that confirms an irreversible action by making the user type `name`, which nobody does by
+    habit.
+    """
 
-    def effect(typed: str) -> Sequence[Cell]:
+    def preview(typed: str) -> Sequence[Cell]:
         if typed == name:
             return [(), Dialog.buttons([("enter", f"{verb} it"), ("esc", "Cancel")])]
         return [(("Type ", ""), (name, "strong"), (" to confirm.", "")), Dialog.buttons([("esc", "Cancel")])]
 
-    refusal = f"This is not {name}: nothing has happened."
-    read = {name: name}.get
-    return AskDialog(f"{verb} {name}?", "name", read, effect, glyphs, above=[*text, ""], danger=True, refusal=refusal)
+    refusal = f"That does not match {name}: nothing was changed."
+    parse = {name: name}.get
+    return AskDialog(f"{verb} {name}?", "name", parse, preview, glyphs, above=[*text, ""], danger=True, refusal=refusal)
 
 
-def ask_moment(read: Callable[[str], float | str], now_s: float, glyphs: Glyphs) -> AskDialog[float]:
-    """Asks for a moment of the past, in seconds since 1970. `read` understands a text, or says why it does not."""
+def ask_moment(parse: Callable[[str], float | str], now_s: float, glyphs: Glyphs) -> AskDialog[float]:
+    """Return a dialog that prompts for a point in time in the past. Its result is in seconds since 1970.
 
-    def found(text: str) -> float | str:
-        return read(text) if text.strip() else ""
+    `parse` converts the typed text to a timestamp, or returns an error message.
+    """
 
-    def effect(text: str) -> Sequence[Cell]:
-        at = found(text)
+    def parsed(text: str) -> float | str:
+        return parse(text) if text.strip() else ""
+
+    def preview(text: str) -> Sequence[Cell]:
+        at = parsed(text)
         if isinstance(at, float):
-            said: list[Cell] = [((fmt.when(at), "strong"), (f"  {fmt.age(now_s - at)} ago", "dim"))]
-            return [*said, (), Dialog.buttons([("enter", "Show"), ("esc", "Cancel")])]
+            lines: list[Cell] = [((fmt.when(at), "strong"), (f"  {fmt.age(now_s - at)} ago", "dim"))]
+            return [*lines, (), Dialog.buttons([("enter", "Show"), ("esc", "Cancel")])]
         examples = cell("30m, 2d or 1w ago; or a date: 2026-12-01, 2026-12-01 18:00", "dim")
         return [cell(fmt.printable(at), "warn") if at else examples, (), Dialog.buttons([("esc", "Cancel")])]
 
     def result(text: str) -> float | None:
-        return at if isinstance(at := found(text), float) else None
+        return at if isinstance(at := parsed(text), float) else None
 
     field = Field(id="answer", compact=True, select_on_focus=False, placeholder="2d")
-    return AskDialog("Show the keys as they were", "when", result, effect, glyphs, field=field)
+    return AskDialog("Show the keys as they were", "when", result, preview, glyphs, field=field)
 
 
 LABEL_WIDTH, LABEL_WIDTH_MAX = 14, 50
@@ -152,7 +160,7 @@ _FRAME_LINES = 3
 
 
 class MenuDialog(ListDialog[str]):
-    """Returns the id of an item, chosen by its key or with enter."""
+    """A menu. Its result is the id of the item that the user chose, with the item's shortcut or with enter."""
 
     kind = "-menu"
 

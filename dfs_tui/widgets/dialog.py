@@ -1,4 +1,4 @@
-"""The base of all dialogs: a frame in the middle of the screen, closed with escape."""
+"""The base class of all dialogs: a frame in the middle of the screen that escape closes."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from dfs_tui.widgets.text_lines import Lines
 
 
 class DimmedScreen(Visual):
-    """The screen below a dialog, darkened."""
+    """A darkened rendering of the screen behind a dialog."""
 
     def __init__(self, below: Screen[object], color: Color) -> None:
         self._below, self._color = below, color
@@ -39,7 +39,13 @@ class DimmedScreen(Visual):
     def render_strips(self, width: int, height: int | None, style: Style, options: RenderOptions) -> list[Strip]:
         strips = self._below._compositor.render_strips()[:height]
         return [
-            Strip([Segment(text, darker(look, self._color)) for text, look, control in strip if not control])
+            Strip(
+                [
+                    Segment(text, darker(segment_style, self._color))
+                    for text, segment_style, control in strip
+                    if not control
+                ]
+            )
             for strip in strips
         ]
 
@@ -51,38 +57,38 @@ class DimmedScreen(Visual):
 
 
 @lru_cache(maxsize=1024)
-def darker(look: RichStyle | None, color: Color) -> RichStyle | None:
-    """Darken a style as Textual does; without colours, use the terminal's dim text.
+def darker(style: RichStyle | None, color: Color) -> RichStyle | None:
+    """Return `style` darkened as Textual would do it. If `color` is transparent, use the terminal's dim attribute.
 
-    Textual would mix the colours of every segment each time it paints. A screen has two thousand segments but only a
-    few dozen styles, so each style is computed once.
+    Textual blends the colours of every segment on every repaint. A screen has two thousand segments but only a few
+    dozen styles, so the result is cached per style.
     """
     if not color.a:
-        return (look.clear_meta_and_links() if look is not None else RichStyle()) + RichStyle(dim=True)
-    (segment,) = BackgroundScreen.process_segments([Segment(" ", look)], color)
+        return (style.clear_meta_and_links() if style is not None else RichStyle()) + RichStyle(dim=True)
+    (segment,) = BackgroundScreen.process_segments([Segment(" ", style)], color)
     return segment.style
 
 
 Result = TypeVar("Result")
-MARGIN = 6  # cells of frame and padding of a dialog
-LINE_WIDTH = 70  # cells of a line in most dialogs
-_OTHER_LINES = 10  # of the window: around a dialog, its frame, a field, and what is below that
+MARGIN = 6  # width of a dialog's frame and padding, in cells
+LINE_WIDTH = 70  # width of a line in most dialogs, in cells
+_RESERVED_LINES = 10  # window lines reserved for a dialog's margin, its frame, a field, and the lines below the field
 
 
 class Prose(Lines):
-    """Text that is wrapped to the window. In a low one it scrolls, so that what is below it stays in sight."""
+    """Word-wrapped text in a dialog. It scrolls if the window is too short, so that the widgets below stay visible."""
 
-    def __init__(self, id: str, text: Sequence[str | Cell] = ()) -> None:  # noqa: A002 - Textual's own word
+    def __init__(self, id: str, text: Sequence[str | Cell] = ()) -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id)
         self._text = text
-        self.top = 0  # the first line in sight
+        self.top = 0  # index of the first visible line
 
     def set_lines(self, lines: Sequence[str | Cell]) -> None:
         self._text = lines
         self.refresh(layout=True)
 
     def get_content_height(self, container: Size, viewport: Size, width: int) -> int:
-        return max(min(len(Dialog.paragraphs(self._text, width)), viewport.height - _OTHER_LINES), 1)
+        return max(min(len(Dialog.paragraphs(self._text, width)), viewport.height - _RESERVED_LINES), 1)
 
     def render_lines(self, crop: Region) -> list[Strip]:
         lines, height = Dialog.paragraphs(self._text, self.size.width), self.size.height
@@ -94,7 +100,7 @@ class Prose(Lines):
 
 
 class Dialog(ModalScreen[Result], Generic[Result]):
-    """A dialog that escape closes without a result."""
+    """A modal dialog. Escape closes it without a result."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape", "leave", show=False),
@@ -102,9 +108,10 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         Binding("down", "read(1)", show=False),
         Binding("up", "read(-1)", show=False),
     ]
-    heading = ""  # what it asks or shows
-    takes_text: ClassVar[bool] = False  # are all typed letters meant for its field, even before that has the focus?
-    # A dialog looks the same on all screens. With breakpoints, it would be laid out and painted a second time.
+    heading = ""  # the title
+    # Whether all typed characters belong to its field, even before that has the focus
+    takes_text: ClassVar[bool] = False
+    # A dialog looks the same at every window size. With breakpoints, it would be laid out and painted a second time.
     HORIZONTAL_BREAKPOINTS = []  # noqa: RUF012 - as Textual declares it
     VERTICAL_BREAKPOINTS = []  # noqa: RUF012
 
@@ -114,21 +121,24 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         self._compositor = VisibleCompositor()
 
     def on_screen_resume(self, event: events.ScreenResume) -> None:
-        """When it is opened, its styles were computed a moment ago."""
+        """Skip refreshing the styles when the dialog first opens, because they have just been computed."""
         event.refresh_styles = bool(self.stack_updates)
 
     def _screen_resized(self, size: Size) -> None:
-        """Lay out again, unless the size is the one used for the last layout."""
+        """Redo the layout only if the size differs from that of the last layout."""
         if self._compositor.size != size:
             super()._screen_resized(size)
 
-    def render(self) -> RenderResult:  # type: ignore[override] # the toolkit takes it, and says so for widgets
-        """Draw the screen below, darkened."""
+    def render(self) -> RenderResult:  # type: ignore[override] # Textual accepts a Visual, as for widgets
+        """Draw the screen behind the dialog, darkened."""
         below = super().render()
         return DimmedScreen(below.screen, below.color) if isinstance(below, BackgroundScreen) else below
 
     def opens_field(self, key: str) -> bool:
-        """If this key opens a text field, open it now, because the next letters belong to it."""
+        """Return whether pressing `key` opens a text field in this dialog.
+
+        An override opens the field immediately, so that the characters typed next reach it.
+        """
         return False
 
     def action_leave(self) -> None:
@@ -136,13 +146,13 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         self.dismiss(None)
 
     def action_read(self, by: int) -> None:
-        """Scroll the text, if there is one."""
+        """Scroll the dialog's text, if it has any, down by `by` lines."""
         for prose in self.query(Prose):
             prose.top += by
             prose.refresh()
 
     def frame(self, title: str, *children: Widget, danger: bool = False) -> Container:
-        """The frame of the dialog. Its title is never parsed as markup."""
+        """Return the dialog's frame around `children`. The title is never parsed as markup."""
         container = Container(*children, classes="dialog -danger" if danger else "dialog")
         self.entitle(container, title)
         return container
@@ -152,22 +162,22 @@ class Dialog(ModalScreen[Result], Generic[Result]):
         frame.border_title = Content(fmt.clip_middle(fmt.printable(title), 64, self.glyphs.ellipsis))
 
     def conceal(self) -> None:
-        """Hide secrets, because a picture of the screen is taken."""
+        """Hide any secrets that the dialog shows. Called before a screenshot is saved."""
 
     @staticmethod
     def field(label: str, field: Widget) -> Horizontal:
-        """A label and a field in one line."""
+        """Return a one-line container with `label` to the left of `field`."""
         return Horizontal(Static(label, classes="label", markup=False), field, classes="field")
 
     @staticmethod
     def paragraphs(text: Sequence[str | Cell], width: int) -> list[Cell]:
-        """Wrap texts to lines of at most `width` cells."""
+        """Wrap each paragraph of `text` into lines of at most `width` cells."""
         cells = (cell(fmt.printable(part)) if isinstance(part, str) else part for part in text)
         return [line for part in cells for line in wrap_cell(part, width)]
 
     @staticmethod
     def buttons(choices: Sequence[tuple[str, str]]) -> Cell:
-        """The last line of a dialog: its keys and what they do."""
+        """Return the last line of a dialog, which lists its shortcuts. `choices` holds (shortcut, label) pairs."""
         fits = len("    ".join(f"{key} {label}" for key, label in choices)) <= LINE_WIDTH
         gap = "    " if fits else "  "
         spans: list[Span] = []

@@ -1,4 +1,4 @@
-"""Text fields: the plain one, one that recognises dropped files, the filter field, and one that completes paths."""
+"""Text input fields: a base class, a field that accepts dropped files, the filter field, and a path field."""
 
 from __future__ import annotations
 
@@ -18,16 +18,19 @@ from dfs_tui.widgets.text_lines import LazyStyles
 
 
 class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textual
-    """A text field that handles keys in their order, also if many arrive at once over a slow line.
+    """A text field that handles key presses in order, even if many arrive together over a slow connection.
 
-    Textual inserts a letter at once, but backspace and all other keys with bindings take the way over the app first.
+    Textual inserts characters immediately, but routes backspace and every other bound key through the app first, so a
+    later character could overtake them.
     """
 
     def validate(self, value: str) -> None:
-        """Do nothing. Without validators, Textual still sets a class, and computes all styles of the field again."""
+        """Do nothing. Even without validators, Textual would set a CSS class and recompute all of the field's
+        styles.
+        """
 
     async def _on_key(self, event: events.Key) -> None:
-        """Called before Textual's own handler."""
+        """Run the action bound to the pressed key immediately. Textual calls this before its own key handler."""
         for binding in self._bindings.key_to_bindings.get(event.key, ()):
             if not binding.priority and await self.app.run_action(binding.action, self):
                 event.stop()
@@ -36,8 +39,9 @@ class Field(LazyStyles, Input):  # type: ignore[misc]  # a class method of Textu
 
 
 class DropInput(Field):
-    """A text field. The handler of `Pasted` either takes the files that the text names, or returns the text with
-    `take_text`.
+    """A text field that posts a `Pasted` message instead of inserting pasted text, which may be dropped file paths.
+
+    The message's handler either processes the files or passes the text back with `insert_pasted`.
     """
 
     @dataclass
@@ -54,8 +58,10 @@ class DropInput(Field):
             self.post_message(self.Pasted(self, event.text))
 
     def take_text(self, text: str) -> None:
-        """Insert the first line of a text that names no files, without control characters: a line break would act as
-        enter. All others may be part of a key.
+        """Insert the first line of pasted text at the cursor.
+
+        Control characters are removed, since a line break would act as enter. Any other character is valid in a key,
+        and is kept.
         """
         lines = text.splitlines()
         if lines:
@@ -63,7 +69,7 @@ class DropInput(Field):
 
 
 class FilterLine(DropInput):
-    """The filter field. Enter keeps the filter, escape removes it."""
+    """The input field for a list's filter. Enter keeps the filter, and escape clears it."""
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("escape", "clear", show=False)]
 
@@ -88,27 +94,32 @@ ListFolder = Callable[[str], Awaitable[Sequence[str]]]
 
 
 class PathInput(DropInput):
-    """A field for a local path. `list_folder` returns the names in a folder, folders with a slash at the end."""
+    """An input field for a local path, with tab completion.
+
+    `list_directory` returns the names in a directory, with a trailing slash on subdirectories.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [Binding("tab", "complete", show=False)]
 
     @dataclass
     class ChoicesFound(Message):
-        """Tab was pressed. `choices`: the possible names; empty if there is at most one."""
+        """Posted after tab completion. `choices` holds the matching names, or is empty if there was at most one
+        match.
+        """
 
         choices: tuple[str, ...]
 
     def __init__(self, list_folder: ListFolder, *, value: str = "", id: str | None = None) -> None:  # noqa: A002
         super().__init__(value=value, id=id, compact=True, select_on_focus=False)
-        self._list_folder = list_folder
+        self._list_directory = list_folder
 
     def action_complete(self) -> None:
-        """Handle the tab key. Reading a folder may take long, so it runs in a worker."""
+        """Complete the typed path. This runs in a worker, because listing a directory can be slow."""
         self.run_worker(self._complete(self.value), group="complete", exclusive=True, exit_on_error=False)
 
     async def _complete(self, text: str) -> None:
-        _, folder, _ = split_path(text)
-        names = await self._list_folder(folder)
+        _, directory, _ = split_path(text)
+        names = await self._list_directory(directory)
         if self.value != text:
             return
         found = complete(text, lambda _: names)

@@ -1,4 +1,8 @@
-"""Filters and sorting of lists: `size>1g age<1d` for keys, columns by name for all other tables."""
+"""Filtering and sorting of tables.
+
+`Filter` handles the list of keys (`size>1g age<1d`). `RowFilter` handles all other tables, and refers to their columns
+by name.
+"""
 
 from __future__ import annotations
 
@@ -44,43 +48,44 @@ _SIZE = re.compile(r"(\d+(?:\.\d+)?)([a-z]*)")
 
 
 def size_of(text: str) -> int | None:
-    """Convert 80M, 1.5g or 4096 to bytes; None: it is not a size."""
+    """Parse a size such as 80M, 1.5g or 4096 into bytes. Returns None if `text` is not a size."""
     found = _SIZE.fullmatch(text.strip().casefold().removesuffix("/s"))
     if found is None or found[2] not in _SIZE_UNITS:
         return None
     return int(float(found[1]) * _SIZE_UNITS[found[2]])
 
 
-Test = tuple[str, Callable[[int, float], bool]]  # a column of `KeyTable`; gets its value and the time (s since 1970)
+# A `KeyTable` column, and a predicate on its value and the current time (seconds since 1970).
+Test = tuple[str, Callable[[int, float], bool]]
 T = TypeVar("T")
 
 
 class Filter(msgspec.Struct, frozen=True):
-    """A parsed filter for keys. The empty one matches everything."""
+    """A parsed filter for the list of keys. An empty filter matches everything."""
 
     text: str = ""
     words: tuple[str, ...] = ()
     without: tuple[str, ...] = ()
     fuzzy: tuple[re.Pattern[str], ...] = ()
     tests: tuple[Test, ...] = ()
-    nodes: tuple[str, ...] = ()  # nodes that must have a copy; `Keys` looks them up
+    nodes: tuple[str, ...] = ()  # nodes that must hold a copy; not checked by `select`, but by `KeyIndex`
 
-    def fits(self, said: str) -> bool:
-        """Do the words match a text, regardless of comparisons?"""
-        said = plain(said)
+    def fits(self, text: str) -> bool:
+        """Return whether `text` matches the filter's words (`word`, `!word`, `~fuzzy`). Comparisons are ignored."""
+        text = plain(text)
         return (
-            all(word in said for word in self.words)
-            and not any(word in said for word in self.without)
-            and all(pattern.search(said) for pattern in self.fuzzy)
+            all(word in text for word in self.words)
+            and not any(word in text for word in self.without)
+            and all(pattern.search(text) for pattern in self.fuzzy)
         )
 
     @property
     def looks_at_values(self) -> bool:
-        """Does the result depend on more than names, so that a change of an entry may hide or show it?"""
+        """Whether the filter tests more than key names, so that a change to an entry can hide or reveal it."""
         return bool(self.tests or self.nodes)
 
     def select(self, entries: KeyTable, wall_s: float) -> Sequence[int]:
-        """The positions of the entries that match."""
+        """Return the positions of the matching entries. `wall_s` is the current time, for age comparisons."""
         found = entries.search(self.words)
         for column, test in self.tests:
             values = list(entries.column(column))
@@ -95,7 +100,7 @@ class Filter(msgspec.Struct, frozen=True):
 
 
 def parse(text: str) -> Filter:
-    """Parse a filter line for keys. Every text is valid."""
+    """Parse the text of a filter for the list of keys. Any text is valid."""
     nodes = [part.partition(":")[2] for part in text.casefold().split() if _ON_NODE.fullmatch(part)]
     words, tests = parted(
         " ".join(part for part in text.split() if not _ON_NODE.fullmatch(part.casefold())), _comparison
@@ -104,7 +109,10 @@ def parse(text: str) -> Filter:
 
 
 def parted(text: str, comparison: Callable[[str], T | None]) -> tuple[Filter, tuple[T, ...]]:
-    """Split a line into a filter of words, and the results of `comparison` for all other parts."""
+    """Split a filter text into a `Filter` with its plain words and a tuple of its parsed comparisons.
+
+    `comparison` parses one term, and returns None if the term is not a comparison.
+    """
     words: list[str] = []
     without: list[str] = []
     fuzzy: list[re.Pattern[str]] = []
@@ -150,26 +158,30 @@ Rank = tuple[int, float, tuple[tuple[int, int, str], ...]]
 
 
 class Ordering(msgspec.Struct, frozen=True):
-    """A column to sort by, and the direction; without a column, the table's own order."""
+    """A table's sort column and direction. An empty `column` means the table's default order."""
 
     column: str = ""
     reverse: bool = False
 
     def clicked(self, column: str, *, numbers: bool) -> Ordering:
-        """The order after a click on a heading: sorted, reversed, then the table's own order. Numbers begin with the
-        largest.
+        """Return the ordering after a click on the heading of `column`.
+
+        Repeated clicks cycle through sorted, reversed and the default order. If `numbers` is true, the first click
+        sorts in descending order.
         """
         if column != self.column:
             return Ordering(column, numbers)
         return Ordering(column, not self.reverse) if self.reverse is numbers else Ordering()
 
     def reversed_order(self) -> Self:
-        """The reversed order."""
+        """Return this ordering with the direction reversed. The default order is returned unchanged."""
         return replace(self, reverse=not self.reverse) if self.column else self
 
     def in_this_order(self, ids: Sequence[str], cells: Callable[[str], Row]) -> Sequence[str]:
-        """`ids` in this order. Values are compared as they are shown, numbers in any unit. Empty cells come last in
-        both directions, and equal ones keep their order.
+        """Return `ids` sorted by the displayed values in the sort column.
+
+        Numbers are compared by value, whatever their unit. Empty cells come last in both directions. The sort is
+        stable.
         """
         if not self.column:
             return ids
@@ -183,45 +195,50 @@ _UNKNOWN = 2
 
 
 def column_text(row: Row, column: str) -> str:
-    """The full text of a row in a column, also if the cell is shortened or covered by a sentence."""
+    """Return the full text of `column` in `row`, even if the cell is shortened on screen or spans several columns."""
     return text_of(row.get(f"={column}") or row.get(column) or row.get(f">{column}") or NOTHING)
 
 
 def amount(text: str) -> tuple[float, str] | None:
-    """The value of a text that is a number, and its unit: bytes, seconds or none; None: it is not a number."""
-    said = _SIGNS.sub("", text.strip())
-    if not _NUMBERS.fullmatch(said):
+    """Parse a displayed number such as "4.1 MiB" or "3 h 05 min". Returns None if `text` is not a number.
+
+    The result is the value (in bytes for a size, in seconds for a duration) and the first unit as it was written.
+    """
+    stripped = _SIGNS.sub("", text.strip())
+    if not _NUMBERS.fullmatch(stripped):
         return None
-    found = _NUMBER.findall(said)
-    worth = [_SECONDS.get(unit) or _SIZE_UNITS.get(unit.casefold()) or 1.0 for _, unit in found]
-    return sum(float(each[0].replace(",", "")) * one for each, one in zip(found, worth, strict=True)), found[0][1]
+    found = _NUMBER.findall(stripped)
+    factors = [_SECONDS.get(unit) or _SIZE_UNITS.get(unit.casefold()) or 1.0 for _, unit in found]
+    return sum(float(each[0].replace(",", "")) * factor for each, factor in zip(found, factors, strict=True)), found[0][
+        1
+    ]
 
 
 def rank(text: str) -> Rank:
-    """The sort key of a text: numbers, then words (n2 before n10), then empty texts."""
-    said = _SIGNS.sub("", text.strip())
-    if not said or said == "-":
+    """Return the sort key of a cell's text: numbers first, then words in natural order (n2 before n10), then blanks."""
+    stripped = _SIGNS.sub("", text.strip())
+    if not stripped or stripped == "-":
         return (_UNKNOWN, 0.0, ())
-    number = amount(said)
+    number = amount(stripped)
     if number is not None:
         return (0, number[0], ())
-    parts = (part for part in _DIGITS.split(said.casefold()) if part)
+    parts = (part for part in _DIGITS.split(stripped.casefold()) if part)
     return (1, 0.0, tuple((0, int(part), "") if part.isdecimal() else (1, 0, part) for part in parts))
 
 
 RowTest = Callable[[Row], bool]
-_NAMED = re.compile(r"(!?)([a-z]+)(:|<=|>=|<|>|=)(.+)")
-_EDGES = re.compile(r"^\W+|\W+$")  # glyphs beside a word
+_COLUMN_TEST = re.compile(r"(!?)([a-z]+)(:|<=|>=|<|>|=)(.+)")
+_EDGES = re.compile(r"^\W+|\W+$")  # glyphs before or after a word
 _TIME = re.compile(r"(\d+(?:\.\d+)?)(ms|s|min|m|h|d|w|y)")
 _ALL = Filter()
 
 
 class RowFilter(msgspec.Struct, frozen=True):
-    """A parsed filter for the rows of a table, applied to the text on screen. The empty one matches every row.
+    """A parsed filter for the rows of a table, applied to their displayed text. An empty filter matches every row.
 
-    Words work as in `Filter`: `word`, `!without`, `~fuzzy`. A comparison names a column by its heading or name:
-    `chunks>3000`, `bytes>=1g`, `up<5m` and `node=n3` compare the whole cell, `state:down` searches a word in it.
-    Columns that are hidden on a narrow screen can be used as well.
+    Words work as in `Filter`: `word`, `!without`, `~fuzzy`. A comparison refers to a column by its heading or name:
+    `chunks>3000`, `bytes>=1g`, `up<5m` and `node=n3` compare the whole cell, and `state:down` searches the cell for a
+    word. Columns that are hidden on a narrow screen can be used too.
     """
 
     text: str = ""
@@ -236,27 +253,29 @@ class RowFilter(msgspec.Struct, frozen=True):
         return self.words.fits(" ".join(column_text(row, name) for name in columns)) and all(t(row) for t in self.tests)
 
     def select(self, ids: Sequence[str], cells: Callable[[str], Row]) -> list[str]:
-        """The matching rows, in their order."""
+        """Return the ids of the matching rows, in their original order."""
         return [name for name in ids if self.passes(cells(name))]
 
 
 def parse_rows(text: str, columns: Sequence[Column]) -> RowFilter:
-    """Parse a filter line for a table with these columns. Every text is valid."""
-    names = {_short(column.title): column.name for column in columns} | {column.name: column.name for column in columns}
-    words, tests = parted(text, lambda part: _test(part, names))
+    """Parse the text of a filter for a table with `columns`. Any text is valid."""
+    names = {_first_word(column.title): column.name for column in columns} | {
+        column.name: column.name for column in columns
+    }
+    words, tests = parted(text, lambda part: _parse_row_test(part, names))
     return RowFilter(text.strip(), words, tests)
 
 
 def example(columns: Sequence[Column]) -> str:
-    """An example for the filter field of such a table."""
-    numbers = [_short(column.title) for column in columns if column.align == "right"]
-    said = "words   !without   ~fzy"
-    said += f"   {_short(columns[0].title)}:word" if columns else ""
-    return said + (f"   {numbers[0]}>10" if numbers else "")
+    """Return placeholder text for the filter field, with examples that use the names of `columns`."""
+    numbers = [_first_word(column.title) for column in columns if column.align == "right"]
+    hint = "words   !without   ~fzy"
+    hint += f"   {_first_word(columns[0].title)}:word" if columns else ""
+    return hint + (f"   {numbers[0]}>10" if numbers else "")
 
 
 def nothing_found(noun: str, text: str) -> list[Cell]:
-    """Shown if no row matches."""
+    """Return the lines to show in place of a table when no row matches the filter `text`."""
     return [
         ((f"No {noun} matches ", ""), (fmt.printable(text), "strong"), (".", "")),
         (),
@@ -264,13 +283,13 @@ def nothing_found(noun: str, text: str) -> list[Cell]:
     ]
 
 
-def _short(title: str) -> str:
-    """The first word of a heading."""
+def _first_word(title: str) -> str:
+    """Return the first word of a column heading, in lower case."""
     return next(iter(re.findall(r"[a-z]+", title.casefold())), "")
 
 
-def _test(part: str, names: dict[str, str]) -> RowTest | None:
-    found = _NAMED.fullmatch(part)
+def _parse_row_test(part: str, names: dict[str, str]) -> RowTest | None:
+    found = _COLUMN_TEST.fullmatch(part)
     if found is None or found[2] not in names:
         return None
     column, sign, value = names[found[2]], found[3], found[4]
@@ -284,9 +303,12 @@ def _test(part: str, names: dict[str, str]) -> RowTest | None:
     return lambda row: _compares(column_text(row, column), sign, value) is not inverted
 
 
-def _compares(said: str, sign: str, value: str) -> bool:
-    """Compare in the unit of the cell: 5m is five minutes for a duration and 5 MiB for a size."""
-    found = amount(said)
+def _compares(cell_text: str, sign: str, value: str) -> bool:
+    """Compare `cell_text` with `value` using the operator `sign`.
+
+    `value` is interpreted in the cell's kind of unit: 5m is five minutes for a duration and 5 MiB for a size.
+    """
+    found = amount(cell_text)
     if found is None:
         return False
     number, unit = found
@@ -300,7 +322,7 @@ def _compares(said: str, sign: str, value: str) -> bool:
 
 
 def _bytes(value: str) -> float | None:
-    """A number, or a size in bytes; 0.5 stays a fraction."""
+    """Parse a plain number, which may be a fraction, or a size such as 5m in bytes. Returns None if it is neither."""
     try:
         return float(value)
     except ValueError:
@@ -308,5 +330,5 @@ def _bytes(value: str) -> float | None:
 
 
 def plain(text: str) -> str:
-    """`text` for searching: in lower case, with accents as they are typed. macOS may have stored them decomposed."""
+    """Normalise `text` for searching: case-folded, with composed accents, because macOS may store names decomposed."""
     return one_spelling(text).casefold()

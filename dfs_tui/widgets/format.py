@@ -1,8 +1,8 @@
-"""Numbers, times and names for people, and names made safe to print.
+"""Format numbers, times and names for display, and make untrusted text safe to print.
 
-Anybody may have chosen a key: it may contain escape sequences, line breaks, direction marks or four kilobytes of text.
-All such text passes `printable`. Its result has no control or format characters and no combining mark without a base.
-Sizes are binary (KiB, MiB).
+Keys are untrusted: one may contain escape sequences, line breaks, bidirectional marks or four kilobytes of text. All
+such text must go through `printable`, whose result has no control or format characters and no combining mark without a
+base character. Sizes use binary units (KiB, MiB).
 """
 
 from __future__ import annotations
@@ -21,19 +21,26 @@ from dfs_core.util.format import tilde as tilde
 if TYPE_CHECKING:
     from dfs_tui.files.terminal_images import Graphics
 
-COMBINING_MAX = 3  # more combining marks on one letter would cover the rows above
-_DROPPED = frozenset("\u200c\u200d\ufe0e\ufe0f")  # joiners and variation selectors: their width differs
+COMBINING_MAX = 3  # more combining marks on one letter would overlap the rows above
+_DROPPED = frozenset("\u200c\u200d\ufe0e\ufe0f")  # joiners and variation selectors, whose width varies by terminal
 
 
 class Terminal:
-    """What the terminal can show. `graphics` may ask it, and blocks; None: it draws no pictures."""
+    """The capabilities of the terminal, as process-wide settings.
+
+    `graphics` returns the terminal's image support, or None if it cannot show images. It may query the terminal and
+    block.
+    """
 
     ascii_only = False
     graphics: Callable[[], Graphics | None] = lambda: None
 
 
 def printable(text: str) -> str:
-    """`text` without characters that control a terminal. Ordinary names do not change, unless it shows ASCII only."""
+    """Return `text` with the characters that could control a terminal escaped or removed.
+
+    Ordinary names are unchanged, except that an ASCII-only terminal gets all non-ASCII characters escaped.
+    """
     if text.isascii() and text.isprintable():
         return text
     if Terminal.ascii_only:
@@ -60,20 +67,22 @@ def clip(text: str, width: int, ellipsis: str = "…") -> str:
         return text
     if cell_len(text) <= width:
         return text
-    room = width - len(ellipsis)
-    return set_cell_size(text, room).rstrip() + ellipsis if room > 0 else set_cell_size(text, max(width, 0))
+    available = width - len(ellipsis)
+    return set_cell_size(text, available).rstrip() + ellipsis if available > 0 else set_cell_size(text, max(width, 0))
 
 
 def clip_middle(text: str, width: int, ellipsis: str = "…") -> str:
-    """Clip `text` to `width` cells in the middle, because the end of a path names the file and its start the folder."""
+    """Shorten `text` to `width` cells with an ellipsis in the middle, so that a path keeps its start and its file
+    name.
+    """
     if cell_len(text) <= width:
         return text
-    room = width - len(ellipsis)
-    if room < 4:
+    available = width - len(ellipsis)
+    if available < 4:
         return clip(text, width, ellipsis)
-    head = room // 3
+    head = available // 3
     start = set_cell_size(text, head).rstrip()
-    tail_width = room - cell_len(start)
+    tail_width = available - cell_len(start)
     tail = text[-tail_width:]
     while cell_len(tail) > tail_width:
         tail = tail[1:]
@@ -81,7 +90,7 @@ def clip_middle(text: str, width: int, ellipsis: str = "…") -> str:
 
 
 def pad(text: str, width: int) -> str:
-    """Fill `text` to exactly `width` cells. A longer one is cut without an ellipsis (use `clip` first)."""
+    """Pad `text` with spaces to exactly `width` cells. Longer text is cut without an ellipsis (call `clip` first)."""
     length = len(text) if text.isascii() else cell_len(text)
     if length > width:
         return set_cell_size(text, width)
@@ -94,7 +103,7 @@ plural = counted
 
 
 def size_short(count: int) -> str:
-    """4.1M, 312G: for narrow columns."""
+    """Format a size in bytes for a narrow column, such as "4.1M" or "312G"."""
     number, _, unit = size(count).partition(" ")
     if not unit:
         return number
@@ -104,17 +113,17 @@ def size_short(count: int) -> str:
 
 
 def rate(bytes_per_s: float) -> str:
-    """41.0 MiB/s."""
+    """Format a transfer rate, such as "41.0 MiB/s"."""
     return f"{size(round(max(bytes_per_s, 0)))}/s"
 
 
 def count(number: int) -> str:
-    """1,204; -1 is unknown."""
+    """Format a count with thousands separators, such as "1,204". A negative number means unknown, and gives "?"."""
     return f"{number:,}" if number >= 0 else "?"
 
 
 def duration(seconds: float) -> str:
-    """0.4 s, 14 s, 1 min 42 s, 3 h 05 min, 2 d: at most two units."""
+    """Format a duration with at most two units, such as "0.4 s", "14 s", "1 min 42 s", "3 h 05 min" or "2 d"."""
     if seconds < 0:
         return "?"
     if seconds < 9.95:
@@ -130,12 +139,17 @@ def duration(seconds: float) -> str:
 
 
 def milliseconds(taken_ms: float) -> str:
-    """0.5, 12.0, or <1 for what the clock of a node rounds to nothing; empty if it is not known."""
+    """Format milliseconds without the unit, such as "0.5" or "12.0".
+
+    A value that would round to zero gives "<1". A negative value means unknown, and gives an empty string.
+    """
     return "" if taken_ms < 0 else "<1" if taken_ms < 0.05 else f"{taken_ms:.1f}"
 
 
 def percent(done: int, total: int, *, ended: bool = False) -> str:
-    """71%. An unfinished transfer never shows 100, because its copies are still being made."""
+    """Format progress, such as "71%". It stops at 99% until `ended` is true, because copies may still be in
+    progress.
+    """
     if total < 0:
         return ""
     share = 100 if total == 0 else int(100 * done / total)
@@ -143,46 +157,46 @@ def percent(done: int, total: int, *, ended: bool = False) -> str:
 
 
 def clock(wall_s: float) -> str:
-    """12:03:44 in local time."""
+    """Format a timestamp as the local time of day, such as "12:03:44"."""
     return time.strftime("%H:%M:%S", time.localtime(wall_s))
 
 
 def in_a_shell(path: str) -> str:
-    """Quote a path for a shell, with a leading tilde outside of the quotes."""
+    """Quote a path for a shell, leaving a leading tilde outside the quotes so that the shell expands it."""
     return f"~/{shell_word(path[2:]) if path[2:] else ''}" if path.startswith("~/") else shell_word(path)
 
 
 def listed(names: Sequence[str], many: str = "keys") -> str:
-    """a, or a and b, or 12 keys."""
+    """Return up to two names in full ("a and b"), or only their count if there are more ("12 keys")."""
     if len(names) <= 2:
         return " and ".join(names)
     return f"{count(len(names))} {many}"
 
 
 def named(names: Sequence[str]) -> str:
-    """a, b and c: all names, because an action concerns each of them."""
+    """Join all names as "a, b and c", for messages that must name everything that an action affects."""
     *before, last = names or ("",)
     return f"{', '.join(before)} and {last}" if before else last
 
 
 def when(wall_s: float) -> str:
-    """2026-11-25 12:03 in local time."""
+    """Format a timestamp as local time to the minute, such as "2026-11-25 12:03"."""
     return format_wall(1000 * wall_s)
 
 
 def when_exactly(wall_s: float) -> str:
-    """2026-11-25 12:03:44 in local time."""
+    """Format a timestamp as local time to the second, such as "2026-11-25 12:03:44"."""
     return time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(wall_s))
 
 
 def exact_time(wall_s: float) -> str:
-    """2026-11-25 12:03:44.113 in local time."""
+    """Format a timestamp as local time to the millisecond, such as "2026-11-25 12:03:44.113"."""
     thousandths = int(wall_s * 1000 + 0.5)
     return f"{time.strftime('%Y-%m-%d %H:%M:%S', time.localtime(thousandths // 1000))}.{thousandths % 1000:03}"
 
 
 def wrap(text: str, width: int) -> list[str]:
-    """Wrap words to lines of at most `width` cells. A longer word gets its own line, which the caller must clip."""
+    """Wrap `text` into lines of at most `width` cells. A longer word gets its own line, which the caller must clip."""
     lines: list[str] = []
     for word in printable(text).split():
         if lines and cell_len(lines[-1]) + 1 + cell_len(word) <= width:
@@ -192,7 +206,13 @@ def wrap(text: str, width: int) -> list[str]:
     return lines
 
 
-def wrap_to(text: str, width: int, most: int, ellipsis: str) -> list[str]:
-    """Wrap words to at most `most` lines. The last one shows that something follows."""
+def wrap_to(text: str, width: int, max_lines: int, ellipsis: str) -> list[str]:
+    """Wrap `text` into at most `max_lines` lines of `width` cells. If it does not fit, the last ends with
+    `ellipsis`.
+    """
     lines = wrap(text, width)
-    return lines if len(lines) <= most else [*lines[: most - 1], clip(" ".join(lines[most - 1 :]), width, ellipsis)]
+    return (
+        lines
+        if len(lines) <= max_lines
+        else [*lines[: max_lines - 1], clip(" ".join(lines[max_lines - 1 :]), width, ellipsis)]
+    )

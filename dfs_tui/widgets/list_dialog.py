@@ -1,4 +1,4 @@
-"""The base of dialogs with a table."""
+"""The base class of dialogs that contain a table."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from dfs_tui.widgets.table import VirtualTable
 
 
 class ListDialog(Dialog[Result]):
-    """A table, with other widgets above and below it. `kind`: its class in the style sheet."""
+    """A dialog with a table and optional widgets above and below it. Subclasses set `kind` to their CSS class."""
 
     kind: ClassVar[str]
 
@@ -28,7 +28,7 @@ class ListDialog(Dialog[Result]):
         below: Widget | None = None,
         keys: str = "esc closes",
     ) -> None:
-        """`keys`: what the frame says about keys."""
+        """`keys` is the hint about key bindings that is shown in the bottom border."""
         super().__init__(glyphs)
         self.heading, self.table, self.keys = title, table, keys
         self._parts = [part for part in (above, table, below) if part is not None]
@@ -47,5 +47,5 @@ class ListDialog(Dialog[Result]):
         self.choose(message.row)
 
     def choose(self, row: str) -> None:
-        """Enter was pressed on this row, or it was clicked twice."""
+        """Handle enter or a double click on `row`. By default, close the dialog without a result."""
         self.dismiss(None)

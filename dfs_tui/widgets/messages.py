@@ -1,4 +1,4 @@
-"""Messages from widgets about what the user wants. Only the app handles them."""
+"""Textual messages that widgets post to report user input to the app."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from textual.message import Message
 
 @dataclass
 class ActionRequested(Message):
-    """A key, a click on a hint or a line of the help asks for an action of the key table."""
+    """The user requested an action from the keymap: with a key binding, by clicking a hint, or from the help."""
 
     action: str
 
 
 @dataclass
 class RowChosen(Message):
-    """Enter or a click on the row under the cursor of `table`."""
+    """The user pressed enter on `row` of `table`, or double-clicked it."""
 
     table: str
     row: str
@@ -24,7 +24,7 @@ class RowChosen(Message):
 
 @dataclass
 class CursorMoved(Message):
-    """The cursor of `table` is on `row`; empty if the table is empty."""
+    """The cursor of `table` moved to `row`. `row` is empty if the table has no rows."""
 
     table: str
     row: str
@@ -32,7 +32,7 @@ class CursorMoved(Message):
 
 @dataclass
 class HeadingClicked(Message):
-    """A click on the heading of `column`, in a table that the app sorts."""
+    """The user clicked the heading of `column` in a sortable table."""
 
     table: str
     column: str
@@ -40,7 +40,7 @@ class HeadingClicked(Message):
 
 @dataclass
 class FilterTyped(Message):
-    """The text of the filter field. `closed`: the field was left, and the list gets the focus."""
+    """The user edited or closed the filter field. If `closed` is true, the focus returns to the list."""
 
     text: str
     closed: bool

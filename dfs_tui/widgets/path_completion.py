@@ -1,4 +1,4 @@
-"""Typed paths: the home folder and completion. Folders are read by the caller."""
+"""Tab completion, tilde expansion and shell quoting for typed paths. The caller supplies the directory listings."""
 
 from __future__ import annotations
 
@@ -19,70 +19,81 @@ ListFolder = Callable[[str], Sequence[str]]
 
 
 class Completion(msgspec.Struct, frozen=True):
-    """`text`: the input completed as far as it is certain. `choices`: the possible next names."""
+    """The result of completing a path.
+
+    `text` is the input, extended as far as it is unambiguous. `choices` holds the matching names if there are several.
+    """
 
     text: str
     choices: tuple[str, ...] = ()
 
 
 def split_path(text: str) -> tuple[str, str, str]:
-    """Split the input into the part to keep, the folder on disk, and the beginning of a name."""
+    """Split a typed path into its directory part as typed, that directory with `~` expanded, and the partial name."""
     kept, slash, start = text.rpartition("/")
     kept += slash
     return kept, expand(kept) or ".", start
 
 
 def expand(text: str) -> str:
-    """The typed path with the home folder in place of a leading tilde."""
+    """Return `text` with a leading `~` replaced by the home directory."""
     return user_home().rstrip("/") + text[1:] if text == "~" or text.startswith("~/") else text
 
 
 def complete(text: str, list_folder: ListFolder) -> Completion:
-    """Complete a path as a shell does. Hidden names are proposed only after a dot.
+    """Complete a path as a shell does. Hidden names are offered only if the partial name starts with a dot.
 
-    `list_folder` returns names with a slash after those of folders.
+    `list_directory` returns the names in a directory, with a trailing slash on subdirectories.
     """
     if text == "~":
         return Completion("~/")
-    kept, folder, start = split_path(text)
-    names = [name for name in list_folder(folder) if name.startswith(start)]
+    kept, directory, start = split_path(text)
+    names = [name for name in list_folder(directory) if name.startswith(start)]
     if not start.startswith("."):
         names = [name for name in names if not name.startswith(".")]
     names.sort(key=lambda name: (not name.endswith("/"), name.casefold()))
     if not names:
         return Completion(text)
-    common = os.path.commonprefix(names)  # noqa: RUF071 - of names, letter by letter, is what completing means
+    common = os.path.commonprefix(names)  # noqa: RUF071 - completion needs the prefix character by character
     return Completion(kept + common, tuple(names[:CHOICES_MAX]) if len(names) > 1 else ())
 
 
 def key_folders(folder: str, keys: Iterable[str]) -> tuple[str, ...]:
-    """The folders of keys in `folder` (empty, or ending with a slash), each with a slash at the end."""
+    """Return the names of the direct subfolders of `folder` that occur in `keys`, each with a trailing slash.
+
+    `folder` must be empty or end with a slash.
+    """
     below = (key[len(folder) :].partition("/") for key in keys if key.startswith(folder))
     return tuple({f"{name}/" for name, slash, _ in below if slash})
 
 
 class TypedPath(msgspec.Struct, frozen=True):
-    """`before`: the line up to the path. `text`: the path without quotes."""
+    """A command line that ends in a path. `before` is the line up to the path, and `text` is the path without
+    quotes.
+    """
 
     before: str
     text: str
 
 
 def typed_path(line: str) -> TypedPath | None:
-    """The path at the end of a line such as `store PATH` or `retrieve KEY to PATH`; None for other lines."""
-    verb, blank, rest = line.lstrip().removeprefix(":").lstrip().partition(" ")
-    if not blank or verb not in ("store", "put", "retrieve", "get"):
+    """Return the local path being typed at the end of a command such as `store PATH` or `retrieve KEY to PATH`.
+
+    Returns None if the last word of `line` is not a local path argument.
+    """
+    command, blank, rest = line.lstrip().removeprefix(":").lstrip().partition(" ")
+    if not blank or command not in ("store", "put", "retrieve", "get"):
         return None
     start = [0, *(blank.end() for blank in _PARTS.finditer(rest) if blank["blank"])][-1]
     before = rest[:start]
-    behind = (split(before) or ("",))[-1]
-    if behind == "as" or (verb in ("retrieve", "get") and behind != "to"):
+    previous = (split(before) or ("",))[-1]
+    if previous == "as" or (command in ("retrieve", "get") and previous != "to"):
         return None
-    return TypedPath(f"{verb} {before}", _unquoted(rest[start:]))
+    return TypedPath(f"{command} {before}", _unquoted(rest[start:]))
 
 
 def _unquoted(word: str) -> str:
-    """The text of an unfinished word, which may have an open quote."""
+    """Remove the shell quoting from a partly typed word, whose last quote may still be open."""
     for closing in ("", "'", '"'):
         try:
             return "".join(shlex.split(word + closing))
@@ -92,7 +103,7 @@ def _unquoted(word: str) -> str:
 
 
 def path_offers(typed: TypedPath, names: Sequence[str]) -> list[CommandCompletion]:
-    """Whole lines, one for each of `names` in the typed folder."""
+    """Return a completed command line for each matching name. `names` lists the directory of the typed path."""
     found = complete(typed.text, lambda _: names)
     kept = typed.text.rpartition("/")
     paths = [kept[0] + kept[1] + name for name in found.choices] or ([found.text] if found.text != typed.text else [])
@@ -100,29 +111,29 @@ def path_offers(typed: TypedPath, names: Sequence[str]) -> list[CommandCompletio
 
 
 def quoted(path: str) -> str:
-    """Quote a path if it would not be read as one word. A plain path keeps its tilde."""
+    """Quote `path` only if it would not parse as a single word, so that a plain path keeps its tilde unquoted."""
     plain = split(path) == (path,) and not any(char in path for char in "'\"\\")
     return path if plain else shell_word(path)
 
 
 def user_home() -> str:
-    """The home folder, or "~" if none is known (no HOME, and a user id without an entry)."""
-    return os.path.expanduser("~")  # noqa: PTH111 - pathlib raises where there is none
+    """Return the home directory, or "~" if it is unknown (HOME is unset and the user id has no passwd entry)."""
+    return os.path.expanduser("~")  # noqa: PTH111 - pathlib raises if there is no home directory
 
 
 COMPLETIONS_MAX = 50
 
 
 class CommandCompletion(msgspec.Struct, frozen=True):
-    """A completion: the whole line, and a short description."""
+    """A suggestion for the command prompt: the whole completed `line`, and a short description in `text`."""
 
     line: str
     text: str = ""
-    shown: str = ""  # shown in place of the line
+    shown: str = ""  # if set, displayed instead of `line`
 
 
 def split(text: str) -> tuple[str, ...]:
-    """Split as a shell does; with an unclosed quote, at spaces."""
+    """Split `text` into words as a shell does. If a quote is not closed, split at whitespace instead."""
     try:
         return tuple(shlex.split(text))
     except ValueError:
@@ -130,11 +141,13 @@ def split(text: str) -> tuple[str, ...]:
 
 
 def free_name(wanted: str, taken: set[str]) -> str:
-    """`wanted`, or the first free name of "name-2.ext", "name-3.ext" and so on."""
+    """Return `wanted` if it is not in `taken`, or else the first unused name of "name-2.ext", "name-3.ext" and so
+    on.
+    """
     return next(name for name in numbered(wanted) if name not in taken)
 
 
 def numbered(name: str) -> Iterator[str]:
-    from dfs_core.client.local_writer import numbered  # imported here: the first picture does not need it
+    from dfs_core.client.local_writer import numbered  # imported late: the splash screen does not need it
 
     return map(str, numbered(Path(name)))

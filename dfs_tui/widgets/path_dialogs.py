@@ -1,4 +1,4 @@
-"""Dialogs that ask for a place: files to store, a file to write, the address of a cluster."""
+"""Dialogs that prompt for a location: local files to upload, an output file, or the address of a cluster."""
 
 from __future__ import annotations
 
@@ -23,9 +23,10 @@ CHOICES_SHOWN = 4
 
 
 class PlaceDialog(AskDialog[Result]):
-    """Asks for a path. `ending`: the last lines, with hints and keys.
+    """A dialog that prompts for a path, with tab completion. `footer` returns the last lines: hints and shortcuts.
 
-    The field begins with a folder. A whole path that is typed or pasted after it replaces it.
+    If the field starts out with a directory, typing or pasting an absolute path (or one that starts with `~/`) after it
+    replaces that directory.
     """
 
     takes_text = False
@@ -43,18 +44,18 @@ class PlaceDialog(AskDialog[Result]):
         *,
         above: Sequence[Cell] = (),
     ) -> None:
-        self._folder = place if place.endswith("/") else ""
+        self._directory = place if place.endswith("/") else ""
         self._choices: Sequence[str] = ()
 
-        def taken(typed: str) -> Result | None:
+        def parse_typed(typed: str) -> Result | None:
             return read(typed.strip()) if typed.strip() else None
 
         def below(typed: str) -> Sequence[Cell]:
-            said = effect(typed.strip()) if typed.strip() else [cell("a folder or a path", "warn")]
-            return [*(choice_lines(self._choices, self.size.width - MARGIN, glyphs) or said), *ending()]
+            lines = effect(typed.strip()) if typed.strip() else [cell("type a directory or a path", "warn")]
+            return [*(choice_lines(self._choices, self.size.width - MARGIN, glyphs) or lines), *ending()]
 
         field = PathInput(list_folder, value=place, id="place")
-        super().__init__(title, label, taken, below, glyphs, above=above, field=field)
+        super().__init__(title, label, parse_typed, below, glyphs, above=above, field=field)
 
     def on_path_input_choices_found(self, message: PathInput.ChoicesFound) -> None:
         message.stop()
@@ -63,9 +64,9 @@ class PlaceDialog(AskDialog[Result]):
 
     def on_input_changed(self, event: Input.Changed) -> None:
         field, self._choices = self.typed, ()
-        if self._folder and field.value.startswith((f"{self._folder}/", f"{self._folder}~/")):
-            at = field.cursor_position - len(self._folder)
-            field.value, field.cursor_position = field.value.removeprefix(self._folder), at
+        if self._directory and field.value.startswith((f"{self._directory}/", f"{self._directory}~/")):
+            at = field.cursor_position - len(self._directory)
+            field.value, field.cursor_position = field.value.removeprefix(self._directory), at
 
     def on_drop_input_pasted(self, message: DropInput.Pasted) -> None:
         message.stop()
@@ -74,7 +75,9 @@ class PlaceDialog(AskDialog[Result]):
 
 
 def choice_lines(choices: Sequence[str], width: int, glyphs: Glyphs) -> list[Cell]:
-    """The possible names of a path, in columns."""
+    """Lay out the completion candidates for a path in columns, on at most `CHOICES_SHOWN` lines plus a count of the
+    rest.
+    """
     shown = [fmt.clip(fmt.printable(choice), 22, glyphs.ellipsis) for choice in choices]
     columns = max(min(width, 70) // 24, 1)
     rows = [shown[start : start + columns] for start in range(0, len(shown), columns)]
@@ -85,13 +88,14 @@ def choice_lines(choices: Sequence[str], width: int, glyphs: Glyphs) -> list[Cel
     return lines
 
 
-_KEYS = "enter open   space mark   s take   left up   . hidden   esc back"
+_KEYS = "enter open   space mark   s done   left up   . hidden   esc back"
 
 
 class BrowseDialog(ListDialog[tuple[str, ...]]):
-    """Returns absolute paths: the marked ones, or the selected one. They existed when the folder was read.
+    """A local file browser. Its result is the absolute paths of the marked entries, or of the entry under the cursor.
 
-    Begins in `folder`. Folders come first. Names that begin with a dot are hidden until `.` is pressed.
+    It starts in `directory` and lists subdirectories first. Names that start with a dot are hidden until the user
+    presses `.`. The returned paths existed when their directory was listed, but may be gone by now.
     """
 
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -104,64 +108,64 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
     kind = "-browse"
 
     def __init__(self, folder: str, *, list_folder: ListFolder, glyphs: Glyphs) -> None:
-        self._place = Lines("browse-place")
+        self._path_line = Lines("browse-place")
         table = VirtualTable("browse", (Column("mark", "", 2), Column("name", "", 10, flex=1)))
-        super().__init__("Choose what to store", table, glyphs, above=self._place, keys=_KEYS)
-        self._folder, self._list_folder = str(Path(folder).absolute()), list_folder
+        super().__init__("Choose what to store", table, glyphs, above=self._path_line, keys=_KEYS)
+        self._directory, self._list_directory = str(Path(folder).absolute()), list_folder
         self._names: list[str] = []
         self._marked: dict[str, None] = {}
-        self._all = False
+        self._show_hidden = False
 
     def on_mount(self) -> None:
-        self._go(self._folder)
+        self._open_directory(self._directory)
 
-    def _go(self, folder: str, at: str = "") -> None:
-        """Show that folder, with the cursor on the name `at` if it exists."""
-        self._folder = folder
-        shown = fmt.printable(fmt.tilde(folder))
-        self._place.set_lines([cell(fmt.clip_middle(shown, 70, self.glyphs.ellipsis), "strong")])
-        self.run_worker(self._read(folder, at), group="browse", exclusive=True, exit_on_error=False)
+    def _open_directory(self, directory: str, at: str = "") -> None:
+        """Show `directory`, with the cursor on the entry named `at` if it exists."""
+        self._directory = directory
+        shown = fmt.printable(fmt.tilde(directory))
+        self._path_line.set_lines([cell(fmt.clip_middle(shown, 70, self.glyphs.ellipsis), "strong")])
+        self.run_worker(self._load(directory, at), group="browse", exclusive=True, exit_on_error=False)
 
-    async def _read(self, folder: str, at: str) -> None:
-        names = await self._list_folder(folder)
-        shown = [name for name in names if self._all or not name.startswith(".")]
+    async def _load(self, directory: str, at: str) -> None:
+        names = await self._list_directory(directory)
+        shown = [name for name in names if self._show_hidden or not name.startswith(".")]
         self._names = sorted(shown, key=lambda name: (not name.endswith("/"), name.casefold(), name))
         hidden = len(names) - len(shown)
         nothing = f"Only {fmt.plural(hidden, 'hidden name')}: . shows them." if hidden else "Nothing is here, "
-        nothing += "" if hidden else "or it cannot be read. left goes up."
+        nothing += "" if hidden else "or it cannot be read. Press left to go up."
         self.table.set_rows(self._names, self._cells, empty=[(), cell(nothing, "dim")])
         if not self.table.select(at) and self._names:
             self.table.select(self._names[0])
 
     def _path(self, name: str) -> str:
-        return str(Path(self._folder, name.rstrip("/")))
+        return str(Path(self._directory, name.rstrip("/")))
 
     def _cells(self, name: str) -> Row:
         marked = self._path(name) in self._marked
-        named = cell(fmt.printable(name), "accent" if name.endswith("/") else "")
-        return {"mark": cell(self.glyphs.mark if marked else " ", "good"), "name": named}
+        label = cell(fmt.printable(name), "accent" if name.endswith("/") else "")
+        return {"mark": cell(self.glyphs.mark if marked else " ", "good"), "name": label}
 
-    # -- what may be done
+    # -- actions
 
     def choose(self, row: str) -> None:
         if row.endswith("/"):
-            self._go(self._path(row))
+            self._open_directory(self._path(row))
         else:
             self.action_take()
 
     def action_into(self) -> None:
-        """Open the folder under the cursor."""
+        """Open the directory under the cursor."""
         if self.table.cursor_id.endswith("/"):
-            self._go(self._path(self.table.cursor_id))
+            self._open_directory(self._path(self.table.cursor_id))
 
     def action_up(self) -> None:
-        """Open the parent folder."""
-        parent, _, name = self._folder.rpartition("/")
+        """Open the parent directory."""
+        parent, _, name = self._directory.rpartition("/")
         if name:
-            self._go(parent or "/", at=f"{name}/")
+            self._open_directory(parent or "/", at=f"{name}/")
 
     def action_mark(self) -> None:
-        """Mark or unmark the row, and go to the next."""
+        """Toggle the mark on the current row, and move to the next row."""
         if name := self.table.cursor_id:
             path = self._path(name)
             if path in self._marked:
@@ -172,37 +176,42 @@ class BrowseDialog(ListDialog[tuple[str, ...]]):
             self.table.refresh_rows()
 
     def action_take(self) -> None:
-        """Take the marked rows, else the one under the cursor."""
+        """Close the dialog with the marked paths as its result, or with the path under the cursor if none is marked."""
         name = self.table.cursor_id
         if self._marked or name:
             self.dismiss(tuple(self._marked) or (self._path(name),))
 
     def action_hidden(self) -> None:
         """Show or hide names that begin with a dot."""
-        self._all = not self._all
-        self._go(self._folder, at=self.table.cursor_id)
+        self._show_hidden = not self._show_hidden
+        self._open_directory(self._directory, at=self.table.cursor_id)
 
 
-def ask_file(count: int, place: str, name: str, list_folder: ListFolder, glyphs: Glyphs) -> PlaceDialog[str]:
-    """Asks for the folder or path of a file for `count` lines of the log. Existing files are not overwritten: the name
-    gets a number. `name`: the file's name in a folder.
+def ask_file(count: int, initial: str, name: str, list_folder: ListFolder, glyphs: Glyphs) -> PlaceDialog[str]:
+    """Return a dialog that asks where to save `count` log lines.
+
+    `name` is the file name to use if the user enters a directory. An existing file is not overwritten: the new file
+    gets a numbered name.
     """
 
-    def effect(typed: str) -> Sequence[Cell]:
+    def preview(typed: str) -> Sequence[Cell]:
         path = f"{typed}{name}" if typed.endswith("/") else typed
         return [(("writes  ", "dim"), (fmt.clip_middle(fmt.printable(path), 60, glyphs.ellipsis), ""))]
 
     title = f"Write {fmt.plural(count, 'line')} of the log"
-    ending = [(), Dialog.buttons([("enter", "Write"), ("tab", "complete"), ("esc", "Cancel")])]
+    footer = [(), Dialog.buttons([("enter", "Write"), ("tab", "complete"), ("esc", "Cancel")])]
     above = [cell("The filtered lines, each with its date and time.", "dim"), ()]
-    return PlaceDialog(title, "to", place, list_folder, str, effect, lambda: ending, glyphs, above=above)
+    return PlaceDialog(title, "to", initial, list_folder, str, preview, lambda: footer, glyphs, above=above)
 
 
-def ask_address(place: str, why: str, list_folder: ListFolder, glyphs: Glyphs) -> PlaceDialog[str]:
-    """Asks for the address of a cluster. `place`: the one that does not answer, and `why`."""
-    about = [cell("HOST:PORT of a node, its data folder or its control socket.", "dim")]
-    keys = Dialog.buttons([("enter", "Go there"), ("tab", "complete"), ("esc", "Cancel")])
-    ending = [cell("The dashboard goes there as soon as it answers.", "dim"), (), keys]
-    above = [*(cell(line, "warn") for line in fmt.wrap(why, 68)), ()]
+def ask_address(address: str, error: str, list_folder: ListFolder, glyphs: Glyphs) -> PlaceDialog[str]:
+    """Return a dialog that prompts for a cluster's address after a connection has failed.
+
+    `address` is the address that failed, and `error` is the reason.
+    """
+    about = [cell("HOST:PORT of a node, its data directory or its control socket.", "dim")]
+    keys = Dialog.buttons([("enter", "Connect"), ("tab", "complete"), ("esc", "Cancel")])
+    footer = [cell("The dashboard connects as soon as the node responds.", "dim"), (), keys]
+    above = [*(cell(line, "warn") for line in fmt.wrap(error, 68)), ()]
     title = "Where is the cluster?"
-    return PlaceDialog(title, "at", place, list_folder, str, lambda _: about, lambda: ending, glyphs, above=above)
+    return PlaceDialog(title, "at", address, list_folder, str, lambda _: about, lambda: footer, glyphs, above=above)

@@ -1,4 +1,4 @@
-"""Marked rows, and the history of visited views."""
+"""Row marks (multiple selection) for tables, and the back/forward history of views."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from collections.abc import Iterable, Sequence
 from dfs_tui.widgets import format as fmt
 from dfs_tui.widgets.cells import Cell, Glyphs
 
-# By view: what its markable rows are called.
+# What each view calls its rows in the message about marks.
 NOUNS = {
     "cluster": "nodes",
     "nodes": "nodes",
-    "peers": "links",
+    "peers": "connections",
     "keys": "keys",
     "machine": "files",
     "transfers": "transfers",
@@ -20,7 +20,7 @@ NOUNS = {
 
 
 class Marks:
-    """Marked ids, and the row where a range was begun; empty if there is none."""
+    """The marked rows of one table, by id. `anchor` is the start of an unfinished range selection, or empty."""
 
     def __init__(self) -> None:
         self.marked: frozenset[str] = frozenset()
@@ -39,11 +39,14 @@ class Marks:
         self._last = row
 
     def mark(self, rows: Iterable[str]) -> None:
-        """Mark these rows as well."""
+        """Add `rows` to the marked rows."""
         self.marked = self.marked.union(rows)
 
     def span(self, rows: Sequence[str], row: str) -> bool:
-        """The first call begins a range at `row`. The second one marks the rows up to `row` and returns True."""
+        """Start a range selection at `row`, or finish the started one by marking all rows up to `row`.
+
+        Returns True if a range was finished.
+        """
         if not self.anchor or self.anchor not in rows:
             self.anchor = row
             return False
@@ -52,7 +55,7 @@ class Marks:
         return True
 
     def up_to(self, rows: Sequence[str], row: str) -> None:
-        """Mark from the row that was marked last up to `row`; without one, from the top."""
+        """Mark all rows from the most recently marked one to `row`. Start at the top if there is no such row."""
         start = self._last if self._last in rows else rows[0]
         self._mark_between(rows, start, row)
 
@@ -66,7 +69,7 @@ class Marks:
         self.marked ^= frozenset(rows)
 
     def clear(self) -> bool:
-        """End a range that was begun, else remove all marks. False if there was neither."""
+        """Cancel an unfinished range selection, or else remove all marks. Returns False if there was neither."""
         if not self.anchor and not self.marked:
             return False
         if self.anchor:
@@ -76,55 +79,58 @@ class Marks:
         return True
 
     def drop(self) -> None:
-        """Remove all marks and end a range, because the next action names its own rows."""
+        """Remove all marks and cancel any range selection, so that they do not apply to the next action."""
         self.anchor = ""
         self.marked = frozenset()
 
     def keep(self, rows: Iterable[str]) -> None:
-        """Remove the marks of rows that are gone."""
+        """Remove the marks of all rows that are not in `rows`."""
         self.marked = self.marked.intersection(rows)
 
 
 def marked_line(marks: Marks | None, view: str, hidden: int, glyphs: Glyphs) -> Cell:
-    """The message line while rows are marked or a range is begun; else empty. `hidden`: marks hidden by a filter."""
+    """Return the status message about marked rows or an unfinished range, or an empty cell if there are none.
+
+    `hidden` is the number of marked rows that the filter hides.
+    """
     if marks is None or not (marks or marks.anchor):
         return ()
     if marks.anchor:
         return ((f" {glyphs.mark} ", "good"), ("A range begins here: move to its other end; v ends it.", ""))
-    some = f", {hidden} of them hidden by the filter" if hidden else ""
-    said = f"{fmt.count(len(marks))} marked{some}: actions apply to the marked {NOUNS.get(view, 'rows')}"
-    return ((f" {glyphs.mark} ", "good"), (said, ""), (" (esc clears)", "dim"))
+    hidden_note = f", {hidden} of them hidden by the filter" if hidden else ""
+    text = f"{fmt.count(len(marks))} marked{hidden_note}: actions apply to the marked {NOUNS.get(view, 'rows')}"
+    return ((f" {glyphs.mark} ", "good"), (text, ""), (" (esc clears)", "dim"))
 
 
 VISITS_MAX = 50
 
 
 class ViewHistory:
-    """The visited views. As in a browser, opening a new view removes those that one went back from."""
+    """The back/forward history of views. As in a browser, opening a new view discards the forward history."""
 
     def __init__(self, first: str) -> None:
-        self._been = [first]
+        self._visited = [first]
         self._at = 0
 
     @property
     def here(self) -> str:
-        return self._been[self._at]
+        return self._visited[self._at]
 
     def go(self, view: str) -> None:
-        """Add `view` as the current one."""
+        """Record `view` as the current view, and discard the forward history."""
         if view == self.here:
             return
-        self._been = [*self._been[: self._at + 1], view][-VISITS_MAX:]
-        self._at = len(self._been) - 1
+        self._visited = [*self._visited[: self._at + 1], view][-VISITS_MAX:]
+        self._at = len(self._visited) - 1
 
     def move(self, step: int) -> str:
-        """Go back (-1) or forward (1). Returns the view, or an empty text if there is none."""
-        if not 0 <= self._at + step < len(self._been):
+        """Go back (-1) or forward (1) and return that view. Returns an empty string at either end of the history."""
+        if not 0 <= self._at + step < len(self._visited):
             return ""
         self._at += step
         return self.here
 
     @property
     def last(self) -> str:
-        """The view that was open before this one; empty if there is none."""
-        return self._been[self._at - 1] if self._at else (self._been[1] if len(self._been) > 1 else "")
+        """The previous view in the history, or the next one if this is the first. Empty if there is no other view."""
+        return self._visited[self._at - 1] if self._at else (self._visited[1] if len(self._visited) > 1 else "")

@@ -1,4 +1,4 @@
-"""The main screen and a compositor that paint only what changed."""
+"""The main screen and its compositor, both tuned to repaint as little as possible."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from textual.widget import Widget
 
 
 class VisibleCompositor(Compositor):
-    """A compositor that renders only the visible lines of widgets.
+    """A compositor that skips widgets that are completely covered, and renders only the visible lines of the others.
 
-    Textual's own renders all lines of every widget, also of those that others cover completely.
+    Textual's compositor renders every line of every widget, even if other widgets hide it.
     """
 
     def _get_renders(self, crop: Region | None = None) -> Iterable[tuple[Region, Region, list[Strip]]]:
         whole = self.size.region
         band = whole if crop is None else Region(0, crop.y, whole.width, crop.height).intersection(whole)
-        covered = [0] * whole.height  # covered cells of each line, as bits; widgets come from front to back
-        for widget, (place, clip) in self.visible_widgets.items():
+        covered = [0] * whole.height  # a bit mask of the covered cells per line; widgets come front to back
+        for widget, (region, clip) in self.visible_widgets.items():
             seen = clip.intersection(band)
-            shown = place.intersection(seen)
+            shown = region.intersection(seen)
             if not shown:
                 continue
             cells = ((1 << shown.width) - 1) << shown.x
@@ -32,38 +32,45 @@ class VisibleCompositor(Compositor):
                 continue
             for y in shown.line_range:
                 covered[y] |= cells
-            yield place, seen, widget.render_lines(shown.translate(-place.offset))
+            yield region, seen, widget.render_lines(shown.translate(-region.offset))
 
 
 class MainScreen(Screen[None]):
-    """The screen below all dialogs. After a change of focus, Textual's own screen repaints everything; this one, two
-    widgets.
+    """The screen behind all dialogs.
+
+    When the focus changes, it repaints only the two widgets involved, whereas Textual's default screen repaints
+    everything.
     """
 
     focused: Reactive[Widget | None] = Reactive(None, repaint=False)
 
     def __init__(self, main_list: Callable[[], Widget]) -> None:
-        """`main_list`: finds the list of the view on screen."""
+        """`main_list` returns the main list of the current view."""
         super().__init__(id="_default")
         self._main_list = main_list
         self._compositor = VisibleCompositor()
 
     def _reset_focus(self, widget: Widget, avoiding: list[Widget] | None = None) -> None:
-        """Called when the focused widget is hidden, as in a very small window. Textual may choose a hidden list."""
+        """Move the focus to the main list when the focused widget is hidden, as happens in a very small window.
+
+        Textual's default could choose a list that is hidden too.
+        """
         if self.focused is widget:
             self.set_focus(self._main_list(), scroll_visible=False)
 
     def lay_out(self) -> None:
-        """Lay out all widgets now, so that the next drawing has the right widths."""
+        """Lay out all widgets immediately, so that the next redraw uses the correct widths."""
         self._refresh_layout()
 
     def _screen_resized(self, size: Size) -> None:
-        """Paint everything: if a window is smaller for a moment only, Textual leaves out what the terminal lost."""
+        """Repaint everything after a resize. If the window shrank only briefly, Textual would not redraw what was cut
+        off.
+        """
         super()._screen_resized(size)
         if self.app._dom_ready:
             self.refresh(size.region)
 
     def _compositor_refresh(self) -> None:
-        """Also paint changes that widgets have not announced yet, so that there is one painting instead of two."""
+        """Repaint, including changes that widgets have not reported yet, so that they do not cause a second repaint."""
         self._compositor.update_widgets(set(self._compositor.visible_widgets))
         super()._compositor_refresh()

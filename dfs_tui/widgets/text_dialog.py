@@ -1,4 +1,4 @@
-"""A dialog with lines to read: the difference of two versions, a node's log, a log line in full."""
+"""A dialog for reading text, such as a diff of two versions, a node's log, or a full log line."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _COLUMNS = (Column("text", "", 20, flex=1),)
 
 
 class TextDialog(ListDialog[str]):
-    """As large as the screen allows. `again`: what the key `r` does; empty: nothing."""
+    """A scrollable read-only text dialog, as large as the screen allows.
+
+    If `reload_hint` is set, it is shown in the border, and pressing `r` closes the dialog with the result "again".
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("q,enter", "leave", show=False),
@@ -36,7 +39,7 @@ class TextDialog(ListDialog[str]):
         super().__init__(title, VirtualTable("text", _COLUMNS), glyphs, keys=keys)
         self._lines = tuple(lines) or (cell("It is empty.", "dim"),)
         self._start = start
-        self._again = again
+        self._reload_hint = again
 
     def on_mount(self) -> None:
         self.table.set_rows([str(number) for number in range(len(self._lines))], self._cells)
@@ -47,6 +50,8 @@ class TextDialog(ListDialog[str]):
         return {"text": self._lines[int(row)]}
 
     def action_again(self) -> None:
-        """Ask the app to update the text."""
-        if self._again:
+        """Close the dialog with the result "again", so that the caller reloads the text. Does nothing without a hint
+        for `r`.
+        """
+        if self._reload_hint:
             self.dismiss("again")

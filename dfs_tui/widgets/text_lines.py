@@ -1,4 +1,4 @@
-"""Lines of text: the headline, the tabs, the key hints, and the titles of boxes."""
+"""Widgets that show lines of styled text (the headline, the tabs, the key hints), and the titles of boxes."""
 
 from __future__ import annotations
 
@@ -22,24 +22,27 @@ from dfs_tui.widgets.messages import ActionRequested
 
 
 class LazyStyles:
-    """Computes the style of a tone when it is first drawn. Must come before the widget in the list of base classes.
+    """A widget mixin that computes the style of a tone only when it is first drawn, and caches it.
 
-    Textual computes all component styles of a widget whenever one of its styles may have changed, and their colours
-    each time it paints.
+    It must precede the widget class in the list of base classes. Without it, Textual recomputes all component styles of
+    a widget whenever any of them may have changed, and their colours on every repaint.
     """
 
     _component_styles: dict[str, RenderStyles]
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self.tones: dict[str, Style] = {}  # "": the widget's own
+        self.tones: dict[str, Style] = {}  # cached styles by tone; "" is the widget's base style
 
     def notify_style_update(self) -> None:
         self.tones = {}
-        super().notify_style_update()  # type: ignore[misc]  # the widget's
+        super().notify_style_update()  # type: ignore[misc] # defined by the widget class
 
     def _get_component_classes(self) -> frozenset[str]:
-        """The styles in use. Textual computes them again after a change, and repaints the widget if one differs."""
+        """Return only the component classes used so far, so that Textual recomputes only their styles after a change.
+
+        Textual repaints the widget if any of those styles differs.
+        """
         return frozenset(self._component_styles)
 
     def get_component_styles(self, *names: str) -> RenderStyles:
@@ -54,35 +57,35 @@ class LazyStyles:
 
 
 def ground(widget: Widget) -> Style:
-    """The widget's own style."""
-    known = cast("LazyStyles", widget).tones
-    if "" not in known:
-        known[""] = widget.rich_style
-    return known[""]
+    """Return the widget's base style, cached."""
+    cache = cast("LazyStyles", widget).tones
+    if "" not in cache:
+        cache[""] = widget.rich_style
+    return cache[""]
 
 
 def tone_style(widget: Widget, tone: Look) -> Style:
-    """The style of a tone in the widget's style sheet; none for the plain tone.
+    """Return the text style of `tone` from the widget's style sheet, or the null style for the empty tone.
 
-    Only the text style: a colour with opacity is blended with the widget's background here, while the row sets the
+    The result has no background, because the row sets that. A translucent text colour is blended with the widget's
     background.
     """
     if not tone:
         return Style.null()
     if isinstance(tone, Style):
         return tone
-    known = cast("LazyStyles", widget).tones
-    if tone not in known:
+    cache = cast("LazyStyles", widget).tones
+    if tone not in cache:
         style = widget.get_component_rich_style(f"tone--{tone}")
-        letters = {name: getattr(style, name) or None for name in ("bold", "dim", "reverse")}
-        known[tone] = Style(color=style.color, **letters)
-    return known[tone]
+        attributes = {name: getattr(style, name) or None for name in ("bold", "dim", "reverse")}
+        cache[tone] = Style(color=style.color, **attributes)
+    return cache[tone]
 
 
 def line(widget: Widget, spans: Cell, width: int, base: Style, ellipsis: str) -> Strip:
-    """One screen line: `spans` on `base`, clipped or padded to `width` cells.
+    """Render `spans` over the style `base` as one screen line, clipped or padded to `width` cells.
 
-    Texts become plain segments, never markup, because names may contain anything.
+    The text is never parsed as markup, because names may contain any characters.
     """
     clipped, used = clip_cell(spans, width, ellipsis)
     segments = [Segment(text, base + tone_style(widget, tone)) for text, tone in clipped if text]
@@ -93,14 +96,14 @@ def line(widget: Widget, spans: Cell, width: int, base: Style, ellipsis: str) ->
 
 @lru_cache(maxsize=512)
 def blanks(width: int) -> str:
-    """`width` spaces."""
+    """Return a string of `width` spaces."""
     return " " * width
 
 
 class BoxTitles:
-    """Sets the titles of a box, which are never parsed as markup and painted only after a change.
+    """A mixin that sets the titles in a widget's border. They are never parsed as markup, and repainted only on change.
 
-    Not a widget, because Textual finds the styles of a widget through its first base class that is one.
+    It does not derive from Widget, because Textual looks up a widget's styles through its first base class that does.
     """
 
     _titles = ("", "")
@@ -110,28 +113,28 @@ class BoxTitles:
 
     @property
     def glyphs(self) -> Glyphs:
-        """Those of the app, which knows the terminal."""
+        """The glyph set that the app chose for the terminal."""
         return getattr(cast("Widget", self).app, "glyphs", UNICODE)
 
     def set_title(self, title: str, subtitle: str = "") -> None:
-        """Set the texts at the top and the bottom."""
+        """Set the title in the top border and the subtitle in the bottom border."""
         self._titles = (title, subtitle)
-        self._entitle()
+        self._update_border()
 
     def set_count(self, counted: str) -> None:
-        """Set how many rows are shown, and why not all; empty: all are."""
+        """Set the row count that the bottom border shows while some rows are hidden. An empty string removes it."""
         self._counted = counted
-        self._entitle()
+        self._update_border()
 
     def set_note(self, note: str) -> None:
-        """Set what is wrong with the data (old or incomplete); empty: nothing."""
+        """Set a warning next to the title, such as that the data is stale or incomplete. An empty string removes it."""
         self._note = note
-        self._entitle()
+        self._update_border()
 
-    def _entitle(self) -> None:
+    def _update_border(self) -> None:
         title, subtitle = self._titles
-        title = f" {self.glyphs.dot} ".join(said for said in (title, self._note) if said)
-        below = f" {self.glyphs.dot} ".join(said for said in (self._counted, subtitle) if said)
+        title = f" {self.glyphs.dot} ".join(part for part in (title, self._note) if part)
+        below = f" {self.glyphs.dot} ".join(part for part in (self._counted, subtitle) if part)
         if (title, below) != self._drawn:
             self._drawn = (title, below)
             box = cast("Widget", self)
@@ -140,14 +143,14 @@ class BoxTitles:
 
 
 class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class method of Textual
-    """Shows what `set_lines` was given."""
+    """A widget that shows the lines of styled text passed to `set_lines`."""
 
-    def __init__(self, id: str, classes: str = "") -> None:  # noqa: A002 - Textual's own word
+    def __init__(self, id: str, classes: str = "") -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id=id, classes=classes)
         self.shown: tuple[Cell, ...] = ()  # the lines that were set last
 
     def set_lines(self, lines: Sequence[Cell]) -> None:
-        """Show these lines. Unchanged ones are not painted again."""
+        """Replace the text with `lines`, repainting only the lines that changed."""
         before, self.shown = self.shown, tuple(lines)
         if len(before) != len(self.shown) and self.styles.height is not None and self.styles.height.is_auto:
             self.refresh(layout=True)
@@ -167,28 +170,31 @@ class Lines(LazyStyles, Widget, BoxTitles):  # type: ignore[misc]  # a class met
 
 
 class Clickable(Lines):
-    """Lines with places that ask for an action when they are clicked."""
+    """Lines of text with clickable regions, each of which posts `ActionRequested` for its action."""
 
-    def __init__(self, id: str) -> None:  # noqa: A002 - Textual's own word
+    def __init__(self, id: str) -> None:  # noqa: A002 - Textual's parameter name
         super().__init__(id=id)
-        self._starts: list[tuple[int, int, str]] = []  # begin, end and action of each place
+        self._click_regions: list[
+            tuple[int, int, str]
+        ] = []  # start column, end column and action of each clickable region
 
     def draw(self) -> None:
-        """Set the lines for the current width."""
+        """Rebuild the lines and their clickable regions for the current width."""
         raise NotImplementedError
 
     def on_resize(self) -> None:
         self.draw()
 
     def on_click(self, event: events.Click) -> None:
-        for start, end, name in self._starts:
+        for start, end, name in self._click_regions:
             if start <= event.x < end:
                 self.post_message(ActionRequested(name))
 
 
 class Hints(Clickable):
-    """The key hints. `set_actions` takes them with the most useful first and the help last. What does not fit is left
-    out.
+    """The footer line with hints for key bindings.
+
+    Pass the actions to `set_actions` with the most useful first and the help last. Hints that do not fit are left out.
     """
 
     def __init__(self) -> None:
@@ -197,7 +203,9 @@ class Hints(Clickable):
         self._tag = ""
 
     def set_actions(self, actions: Sequence[Action], *, tag: str = "") -> None:
-        """`tag`: a word before the hints, which is always shown."""
+        """Show hints for `actions`. `tag` is a word that precedes the hints, and is shown however narrow the window
+        is.
+        """
         if (tuple(actions), tag) != (self._actions, self._tag):
             self._actions, self._tag = tuple(actions), tag
             self.draw()
@@ -209,7 +217,7 @@ class Hints(Clickable):
         shown, cut = fit_hints(list(self._actions), self.size.width - 2 - before, self.glyphs.ellipsis)
         spans: list[Span] = [(" ", "")]
         spans += [(self._tag, "warn"), ("  ", "")] if self._tag else []
-        self._starts = []
+        self._click_regions = []
         at = 1 + before
         for index, action in enumerate(shown):
             if cut and index == len(shown) - 1:
@@ -217,16 +225,20 @@ class Hints(Clickable):
                 at += len(self.glyphs.ellipsis) + 2
             key = key_name(action.keys[0])
             spans += [(key, "accent"), (f" {action.label}", "dim"), ("  ", "")]
-            self._starts.append((at, at + len(key) + 1 + len(action.label), action.id))
+            self._click_regions.append((at, at + len(key) + 1 + len(action.label), action.id))
             at += len(key) + 3 + len(action.label)
         self.set_lines([tuple(spans)])
 
 
 class Tabs(Clickable):
-    """The tabs. `set_view` marks one. On a narrow screen, names are shortened to numbers."""
+    """The tab bar. `set_view` highlights the current tab. In a narrow window, the other tabs show only their
+    shortcut.
+    """
 
     def __init__(self, views: Sequence[tuple[str, str, str]], side: Sequence[tuple[str, str, str]] = ()) -> None:
-        """`side` views have a tab only while one of them is on screen."""
+        """Each view is a (name, shortcut, title) tuple. A view in `side` has a tab only while it is the current
+        view.
+        """
         super().__init__(id="tabs")
         self._side = tuple(side)
         self._views = tuple(views)
@@ -240,14 +252,14 @@ class Tabs(Clickable):
         views = [*self._views, *(view for view in self._side if view[0] == self._current)]
         wide = sum(len(title) + len(key_name(key)) + 4 for _, key, title in views) + 1 <= self.size.width
         spans: list[Span] = [(" ", "")]
-        self._starts = []
+        self._click_regions = []
         at = 1
         for name, key, title in views:
             current = name == self._current
-            said = f"{key_name(key)} {title}" if wide or current else key_name(key)
-            text = f"[{said}]" if current else f" {said} "
+            label = f"{key_name(key)} {title}" if wide or current else key_name(key)
+            text = f"[{label}]" if current else f" {label} "
             tone: Tone = "accent" if current else "dim"
-            self._starts.append((at, at + len(text), f"view_{name}"))
+            self._click_regions.append((at, at + len(text), f"view_{name}"))
             spans += [(text, tone), (" ", "")]
             at += len(text) + 1
         line: Cell = tuple(spans)

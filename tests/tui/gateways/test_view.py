@@ -1,10 +1,10 @@
-"""Access keys, and what everyone may read."""
+"""The table of access keys, including public access."""
 
 from dfs_core.client import AccessEntry
 from dfs_tui.gateways.view import access_cells
 
 
-def test_what_everyone_may_read_is_red():
+def test_public_access_is_shown_in_red():
     public = AccessEntry("anyone reads photos/web/", "PUBLIC-READ-ABC", True, "photos", 0)
     assert access_cells(public)["rights"] == (("everyone", "bad"),)
     assert access_cells(AccessEntry("laptop", "DFSKABC", True, "photos", 0))["rights"] == (("read", ""),)

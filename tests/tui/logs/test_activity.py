@@ -1,4 +1,4 @@
-"""What was done, as lines of the command line."""
+"""The activity list: the user's actions as commands, with their results."""
 
 import pytest
 
@@ -22,7 +22,7 @@ from tests.tui.worlds import WALL_S
 def test_an_action_is_running_until_its_outcome_is_known():
     book = Activity()
     assert book.add([ActivityBegun("1", "dfs-core rm a"), ActivityBegun("2", "dfs-core rm \x1b[2J")], 10.0)
-    assert "under way" in text_of(activity_cells(book.entries["1"], ASCII)["outcome"])
+    assert "running" in text_of(activity_cells(book.entries["1"], ASCII)["outcome"])
     book.add([ActivityEnded("1", "1 key removed"), ActivityEnded("2", "no majority", True)], 12.0)
     assert [(entry.took_s, entry.failed) for entry in book.entries.values()] == [(2.0, False), (2.0, True)]
     done, failed = (activity_cells(entry, ASCII) for entry in book.entries.values())

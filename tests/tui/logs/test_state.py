@@ -1,4 +1,4 @@
-"""The log: bounded, numbered, filtered."""
+"""The event log: its size limit, line ids, filters, wrapping and export."""
 
 import time
 
@@ -85,7 +85,7 @@ def test_lines_older_than_the_time_window_are_hidden():
     assert shown(log) == ["old", "young"]
 
 
-def test_marks_and_the_latest_lines_ignore_the_filter_and_a_mark_is_no_news():
+def test_marks_and_the_latest_lines_ignore_the_filter_and_the_latest_lines_omit_marks():
     log = log_of(*NOTES)
     log.mark(WALL_S)
     log.show("damaged", Level.ERROR)
@@ -162,14 +162,14 @@ def test_rows_are_computed_again_for_a_new_width_or_new_lines():
     assert len(rows.ids) == 6
 
 
-def test_what_several_nodes_tell_of_the_cluster_is_listed_once():
+def test_a_cluster_event_reported_by_several_nodes_is_listed_once():
     told = [Noted(Level.INFO, "people were told: AT RISK", node, WALL_S - 60) for node in ("n1", "n2", "n3")]
     log = log_of(*told[:2])
     log.add([told[2], Noted(Level.INFO, told[0].text, "n1", WALL_S)], WALL_S)
     assert [line.wall_s for line in log.lines.values()] == [WALL_S - 60, WALL_S]
 
 
-def test_lines_of_before_the_dashboard_was_opened_are_in_the_order_of_their_times():
+def test_lines_from_before_the_dashboard_was_opened_are_sorted_by_time():
     log = log_of(Noted(Level.INFO, "now"))
     for _ in range(2):  # again after a lost link
         log.add([Noted(Level.INFO, str(ago), node, WALL_S - ago) for node in ("n1", "n2") for ago in (30, 10)], WALL_S)

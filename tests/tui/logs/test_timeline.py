@@ -1,4 +1,4 @@
-"""Incidents, read off the views."""
+"""Incidents, as derived from successive cluster views."""
 
 import pytest
 
@@ -52,9 +52,9 @@ def out(name):
 
 @pytest.mark.parametrize(
     ("copies", "goes_on"),
-    [(2, "its copies are made elsewhere"), (3, "no node is free for its copies; start it or add one")],
+    [(2, "its copies are rebuilt elsewhere"), (3, "no node can take its copies; start it or add one")],
 )
-def test_a_node_that_is_out_is_replaced_only_if_another_one_is_free(copies, goes_on):
+def test_a_node_that_is_out_is_replaced_only_if_another_one_can_take_its_copies(copies, goes_on):
     timeline, view = of_a_killed_node()
     told_of = [replace(out(name), copies=copies) for name in ("n1", "n2")]
     timeline.observe(told(9.0, view, *told_of), 9.0, 9.0)
@@ -76,7 +76,7 @@ def test_a_node_that_returns_before_copies_are_counted_ends_the_incident():
     back = events.LocalNodesListed(tuple(local(name) for name in IDS))
     timeline.observe(after(view, 3.0, back, events.LinkOpened("n3"), events.NodeReported("n3", report("n3"))), 3.0, 3.0)
     assert said(timeline)[-2:] == [
-        "n3 is up again: its chunks count at once",
+        "n3 is up again: its copies are available",
         "healthy again after 2.0 s",
     ]
     assert timeline.current is None
@@ -110,21 +110,21 @@ def test_lost_and_unreadable_chunks_are_reported():
 CHUNKS = 1000
 
 
-def found(reckoning, under, held, now, *, away=(), known=CHUNKS):
+def found(totals, under, held, now, *, away=(), known=CHUNKS):
     """The leader counts `under` chunks short of copies, and the two other nodes hold `held` more than at first."""
     counted = replace(report("n1"), under_chunks=under, copies_found=(0, 0, under, known - under))
-    reckoning.observe(counted, {"a": 700 + held, "b": 700}, away, now)
+    totals.observe(counted, {"a": 700 + held, "b": 700}, away, now)
 
 
 def after_return(*counts):
     """418 were short when `c` came back; then these (short, made) were told."""
-    reckoning = IncidentTotals()
-    found(reckoning, 718, 0, 1.0, away=("c",))
-    found(reckoning, 418, 300, 9.0, away=("c",))
-    reckoning.returned("c", "n3", 10.0)
+    totals = IncidentTotals()
+    found(totals, 718, 0, 1.0, away=("c",))
+    found(totals, 418, 300, 9.0, away=("c",))
+    totals.returned("c", "n3", 10.0)
     for second, (under, held) in enumerate(counts, 11):
-        found(reckoning, under, held, float(second))
-    return reckoning.free
+        found(totals, under, held, float(second))
+    return totals.recovered
 
 
 def test_copies_of_a_returned_node_are_distinguished_from_repaired_ones():
@@ -135,63 +135,63 @@ def test_copies_of_a_returned_node_are_distinguished_from_repaired_ones():
     assert after_return((0, 718)) == 0
 
 
-def test_missing_or_uncounted_chunks_do_not_count_as_healed():
-    reckoning = IncidentTotals()
-    found(reckoning, 418, 0, 1.0, away=("c",))
-    reckoning.returned("c", "n3", 2.0)
-    found(reckoning, 0, 0, 3.0, known=0)  # a new leader has counted nothing yet
-    assert reckoning.free == 0
-    found(reckoning, 300, 0, 4.0)
-    assert reckoning.free == 118
-    found(reckoning, 0, 0, 5.0, known=CHUNKS - 300)
-    assert reckoning.free == 118
+def test_missing_or_uncounted_chunks_do_not_count_as_recovered():
+    totals = IncidentTotals()
+    found(totals, 418, 0, 1.0, away=("c",))
+    totals.returned("c", "n3", 2.0)
+    found(totals, 0, 0, 3.0, known=0)  # a new leader has counted nothing yet
+    assert totals.recovered == 0
+    found(totals, 300, 0, 4.0)
+    assert totals.recovered == 118
+    found(totals, 0, 0, 5.0, known=CHUNKS - 300)
+    assert totals.recovered == 118
 
 
 def test_returned_copies_are_reported_once():
-    reckoning = IncidentTotals()
-    found(reckoning, 418, 0, 1.0, away=("c",))
-    reckoning.returned("c", "n3", 2.0)
-    found(reckoning, 6, 0, 3.0)
-    assert reckoning.take_free(4.0) == ""
-    assert reckoning.take_free(6.0) == "412 chunks healed for free: n3 still has them"
-    assert reckoning.take_free(9.0) == ""
-    found(reckoning, 0, 0, 10.0)
-    assert reckoning.take_free(10.0, over=True) == "418 chunks healed for free: n3 still has them"
+    totals = IncidentTotals()
+    found(totals, 418, 0, 1.0, away=("c",))
+    totals.returned("c", "n3", 2.0)
+    found(totals, 6, 0, 3.0)
+    assert totals.take_free(4.0) == ""
+    assert totals.take_free(6.0) == "412 chunks needed no repair: n3 still has them"
+    assert totals.take_free(9.0) == ""
+    found(totals, 0, 0, 10.0)
+    assert totals.take_free(10.0, over=True) == "418 chunks needed no repair: n3 still has them"
 
 
 def test_a_node_that_was_not_absent_returns_no_copies():
-    reckoning = IncidentTotals()
-    found(reckoning, 5, 0, 1.0)
-    reckoning.returned("c", "n3", 2.0)
-    found(reckoning, 0, 0, 3.0)
-    assert (reckoning.free, reckoning.take_free(9.0, over=True)) == (0, "")
+    totals = IncidentTotals()
+    found(totals, 5, 0, 1.0)
+    totals.returned("c", "n3", 2.0)
+    found(totals, 0, 0, 3.0)
+    assert (totals.recovered, totals.take_free(9.0, over=True)) == (0, "")
 
 
 def test_a_finished_incident_is_summarised_in_one_line():
-    reckoning = IncidentTotals()
-    found(reckoning, 718, 0, 1.0, away=("c",))
+    totals = IncidentTotals()
+    found(totals, 718, 0, 1.0, away=("c",))
     left = replace(report("n1"), under_chunks=718, repair=Repair(718, 718, 3 << 30))
-    reckoning.observe(left, {}, (), 2.0)
-    reckoning.bringing([(9, "n2"), (3, "n4")])
-    reckoning.bringing([(0, "n2"), (1, "n4")])
-    reckoning.bringing([(0, "n2"), (0, "n4")])
-    assert reckoning.summary(31.2) == "healed in 31 s: 0 unreadable at any time, 718 chunks, 3.00 GiB, slowest n4"
-    reckoning.blind = True
-    assert "0 seen unreadable" in reckoning.summary(31.2)
-    reckoning.unreadable = 12
-    assert "12 unreadable at worst" in reckoning.summary(31.2)
+    totals.observe(left, {}, (), 2.0)
+    totals.bringing([(9, "n2"), (3, "n4")])
+    totals.bringing([(0, "n2"), (1, "n4")])
+    totals.bringing([(0, "n2"), (0, "n4")])
+    assert totals.summary(31.2) == "repaired in 31 s: 0 unreadable at any time, 718 chunks, 3.00 GiB, slowest n4"
+    totals.blind = True
+    assert "0 seen unreadable" in totals.summary(31.2)
+    totals.unreadable = 12
+    assert "12 unreadable at worst" in totals.summary(31.2)
 
 
 def test_copies_made_before_the_first_count_have_a_size():
-    reckoning = IncidentTotals()
+    totals = IncidentTotals()
     short = replace(report("n1"), under_chunks=232, under_bytes=226 << 20)
-    reckoning.observe(short, {}, ("c",), 1.0)
-    reckoning.observe(replace(short, repair=Repair(66, 66, 64 << 20)), {}, ("c",), 16.0)
-    assert reckoning.summary(19.0).endswith(", 232 chunks, 226 MiB")
+    totals.observe(short, {}, ("c",), 1.0)
+    totals.observe(replace(short, repair=Repair(66, 66, 64 << 20)), {}, ("c",), 16.0)
+    assert totals.summary(19.0).endswith(", 232 chunks, 226 MiB")
 
 
 @pytest.mark.parametrize("state", STATES[1:])
-def test_what_a_node_has_recorded_shows_incidents_of_before_the_dashboard_was_opened(state):
+def test_past_incidents_are_reconstructed_from_the_recorded_events_of_a_node(state):
     past = (
         (100.0, Level.WARNING, "lost the link to n1: reset"),  # long before
         (890.0, Level.INFO, "connected to n3 at 127.0.0.1:3003"),

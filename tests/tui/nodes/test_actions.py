@@ -49,7 +49,7 @@ async def test_the_question_about_killing_offers_to_drain_the_nodes_that_it_name
 
 async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says_why(drive):
     await drive.press("S")
-    assert "n1 runs already" in drive.message
+    assert "n1 is already running" in drive.message
     await drive.press("ctrl+t", "r")
     await drive.sees("◐ stopping")
     await drive.sees("nodes 5/5")
@@ -60,7 +60,7 @@ async def test_a_node_is_restarted_or_stopped_cleanly_and_a_disabled_action_says
     await drive.sees("○ stopped")
     for key in ("K", "H"):
         await drive.press(key)
-        assert "n1 does not run" in drive.message
+        assert "n1 is not running" in drive.message
 
 
 async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):
@@ -80,7 +80,7 @@ async def test_a_node_is_added_as_given_in_the_dialog_or_the_command(drive):
     await drive.sees("dfs-core local add")
 
 
-async def test_a_node_that_could_not_be_created_can_be_forgotten_or_edited_and_retried(drive):
+async def test_a_node_that_could_not_be_created_can_be_discarded_or_edited_and_retried(drive):
     failed = LocalNode("tea", "", ProcessState.FAILED, error="port 7421 is taken", wish=NewNode("tea", port=7421))
     here = drive.cluster.local_nodes().nodes
     drive.app.bridge.receive(LocalNodesListed((*here, failed)))
@@ -90,7 +90,7 @@ async def test_a_node_that_could_not_be_created_can_be_forgotten_or_edited_and_r
     assert "nodes 5/5" in drive.text and "5 on this machine" in drive.text, "it is no node of the cluster"
     assert all(row.name != "tea" for row in node_rows(drive.app.bridge.view) if row.node), "chaos would not kill it"
     await drive.press("G", "S")
-    assert "tea was never created: a edits it" in drive.message
+    assert "tea was never created: press a to edit" in drive.message
     await drive.press("x")
     assert "Try again" in drive.text
     await drive.press("escape", "enter")
@@ -98,7 +98,7 @@ async def test_a_node_that_could_not_be_created_can_be_forgotten_or_edited_and_r
     assert "dfs-core local add --name tea --port 7421" in drive.text
     drive.app.bridge.source.remove = forget = mock.AsyncMock()
     await drive.press("escape", "ctrl+d")
-    await drive.sees("Forgot tea: it was never created")
+    await drive.sees("Discarded tea: it was never created")
     assert forget.await_args.args == ("tea",)
     await drive.press("2", "G", "a")
     assert "✖ port 7421 is taken" in drive.text
@@ -149,20 +149,20 @@ async def test_draining_shows_its_effects_first_and_can_be_undone(drive):
     await drive.press("ctrl+d")
     await drive.sees("It is empty: safe to remove.")
     await drive.press("escape", "D")
-    await drive.sees("End draining n2?")
+    await drive.sees("Stop draining n2?")
     await drive.press("d")
     await drive.until(lambda: not drive.cluster.nodes["n2"].draining)
     await drive.until(lambda: "safe to remove" not in drive.text.splitlines()[5])
 
 
-async def test_with_too_few_other_nodes_draining_is_refused_or_gives_copies_up():
+async def test_with_too_few_other_nodes_draining_is_refused_or_drops_copies():
     async with dashboard(nodes=3) as drive:
         await drive.press("D")
         await drive.sees("n1 cannot be draining: no such node, or too few others")
         assert len(drive.app.screen_stack) == 1
         drive.answer(preview_layout=mock.AsyncMock(return_value=preview_of(0, 0, 20, 20, storing_after=2)))
         await drive.press("D")
-        await drive.sees("The copies on n1 are given up")
+        await drive.sees("The copies on n1 will be dropped")
         assert "copied to the other nodes" not in drive.text
         assert "no file becomes unreadable" in drive.text
 
@@ -176,7 +176,7 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     await drive.until(lambda: drive.cluster.nodes["n2"].draining)
     await drive.sees("draining")
     await drive.command("node drain n2")
-    await drive.sees("n2 is being drained already.")
+    await drive.sees("n2 is already being drained.")
     assert len(drive.app.screen_stack) == 1
     await drive.command("node rm n2")
     await drive.sees("Remove n2?")
@@ -184,7 +184,7 @@ async def test_the_commands_for_draining_and_undraining_are_distinct(drive):
     assert "(D)" not in drive.text, "it would end the draining"
     await drive.press("escape")
     await drive.command("node undrain n2")
-    await drive.sees("End draining n2?")
+    await drive.sees("Stop draining n2?")
 
 
 async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive):
@@ -200,7 +200,7 @@ async def test_a_question_names_what_would_be_lost_or_that_it_is_not_known(drive
     assert "n2" in drive.cluster.nodes
     drive.answer(preview_layout=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("D")
-    await drive.sees("The effect is not known: no majority")
+    await drive.sees("Could not preview the change: no majority")
     assert "Drain n2?" in drive.text
 
 
@@ -221,7 +221,7 @@ async def test_each_action_reports_its_result():
         "Killed n2; S starts it again",
         "Started n2",
         "Stopped n3",
-        "Removed n5 for ever",
+        "Removed n5 permanently",
         "Adding a node ...",
         "Added n6",
     ]

@@ -1,4 +1,4 @@
-"""The dialog of a new node: chosen where nothing is typed, checked while it is, and never left with something wrong."""
+"""The add-node dialog: it shows defaults in empty fields, validates while the user types, and rejects invalid input."""
 
 import asyncio
 from dataclasses import replace
@@ -34,7 +34,7 @@ async def answered(dialog: Shown) -> object:
 
 async def test_enter_accepts_the_defaults_even_before_a_field_has_the_focus():
     async with shown(dialog_of) as dialog:
-        for chosen in ("n4", "/data/n4", "5001", "what is free (12.0 GiB)", "this cluster", "dfs-core local add"):
+        for chosen in ("n4", "/data/n4", "5001", "all free space (12.0 GiB)", "this cluster", "dfs-core local add"):
             await dialog.sees(chosen)
         dialog.app.screen.set_focus(None)
         await dialog.press("enter")
@@ -52,7 +52,7 @@ async def test_tab_moves_through_the_fields_and_a_capacity_above_the_free_space_
         await dialog.write("7421")
         await dialog.press("tab")
         await dialog.write("13G")
-        await dialog.sees("only 12.0 GiB are free there now")
+        await dialog.sees("only 12.0 GiB are free on that disk")
         line = "dfs-core local add --name tea --folder /disk/ --port 7421"
         await dialog.sees(line)
         await dialog.sees("--capacity 13G")
@@ -62,7 +62,7 @@ async def test_tab_moves_through_the_fields_and_a_capacity_above_the_free_space_
         assert await answered(dialog) == AddRequested(wanted, f"{line} --capacity 13G")
 
 
-async def test_an_invalid_field_is_reported_at_once_and_disables_enter():
+async def test_an_invalid_field_is_reported_immediately_and_disables_enter():
     async with shown(dialog_of) as dialog:
         await dialog.press("tab", "tab")
         await dialog.write("3000")
@@ -73,7 +73,7 @@ async def test_an_invalid_field_is_reported_at_once_and_disables_enter():
         await dialog.sees("✖ port: port 3000 is n1's")
         await dialog.press("down", "down")
         await dialog.press("backspace", "x")
-        await dialog.sees("✖ a port is a number")
+        await dialog.sees("✖ the port must be a number")
         await dialog.press("enter")
         assert dialog.app.answers == []
         await dialog.press("backspace", "1")

@@ -1,4 +1,4 @@
-"""Graphs of the machines' load: what they show, and that they rest when the machines do."""
+"""The load graphs of the nodes' machines: what they show, and that they stay still while the load does not change."""
 
 import re
 
@@ -43,12 +43,12 @@ def test_a_graph_moves_only_with_new_samples():
 
 def test_a_node_of_an_older_version_says_so():
     lines = drawn([row("n1", IDLE), row("old", Load())], LoadHistory(), 10.0)
-    assert any(line.startswith("old") and "its version is older" in line for line in lines)
-    assert "its version is older" in load_words(Load(), UNICODE)
-    assert "version is older" in text_of(node_load_lines(row("old", Load()), LoadHistory(), 1.0, 40, 9, UNICODE)[0])
+    assert any(line.startswith("old") and "runs an older release" in line for line in lines)
+    assert "runs an older release" in load_words(Load(), UNICODE)
+    assert "older release" in text_of(node_load_lines(row("old", Load()), LoadHistory(), 1.0, 40, 9, UNICODE)[0])
 
 
-def test_what_is_at_its_limit_comes_first():
+def test_overloaded_machines_come_first():
     rows = [row(f"n{number}", IDLE) for number in range(1, 40)] + [row("slow", BUSY), row("off", BUSY, NodeState.DOWN)]
     assert limits(rows) == "slow: disk busy 96 %"
     lines = drawn(rows, LoadHistory(), 10.0, height=6)
@@ -58,7 +58,7 @@ def test_what_is_at_its_limit_comes_first():
     assert not limits([row("n1", IDLE)])
 
 
-def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_figures():
+def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_numbers():
     rows = []
     for number, where in enumerate(("127.0.0.1:3000", "127.0.0.1:7000", "10.0.0.9:7420", "10.0.0.9:7421"), 1):
         load = replace(BUSY, own_processor=10 * number, own_memory_bytes=number << 26)
@@ -73,7 +73,7 @@ def test_nodes_on_one_machine_share_its_graphs_and_have_their_own_figures():
     assert not any("/s" in line for line in lines[2:])
 
 
-def test_a_full_disk_of_one_node_is_seen_although_others_share_its_machine():
+def test_an_overloaded_disk_of_one_node_is_shown_although_others_share_its_machine():
     history = LoadHistory()
     calm = replace(BUSY, disk=3, written_bytes_s=0)
     rows = [replace(row(name, load), address="127.0.0.1:1") for name, load in (("n1", calm), ("n2", BUSY))]
@@ -87,7 +87,7 @@ def test_a_full_disk_of_one_node_is_seen_although_others_share_its_machine():
     assert lines[1].count("⣿") == alone[1].count("⣿"), "the graph is that of the busiest disk"
 
 
-def test_a_moment_has_the_same_place_in_the_graphs_of_all_machines():
+def test_the_graphs_of_all_machines_line_up_in_time():
     history = LoadHistory()
     history.note("old", 0.0, IDLE)
     history.note("new", 90.0, IDLE)
@@ -113,7 +113,7 @@ def test_a_time_without_reports_stays_blank_in_a_graph():
 def test_small_graphs_have_their_headings_above_them(width):
     full = replace(BUSY, processor=100, memory=100, disk=100, sent_bytes_s=1000 << 20)
     heads = text_of(brief_load_lines([row("n1", full)], LoadHistory(), 1.0, width, UNICODE)[0])
-    starts = [heads.index(title) for title in (("PROCESSOR" if width >= 68 else "CPU"), "MEMORY", "DISK", "NET")]
+    starts = [heads.index(title) for title in ("CPU", "MEMORY", "DISK", "NET")]
     assert starts == [number * (width // 4) for number in range(4)]
     assert all(heads[start - 1] == " " for start in starts[1:])
     assert len(heads) <= width
@@ -126,7 +126,7 @@ def test_a_graph_is_full_as_soon_as_there_is_a_sample():
     assert graph.count("⣿") > 100
 
 
-def test_in_a_narrow_place_each_graph_has_one_figure():
+def test_in_a_narrow_panel_each_graph_has_one_number():
     lines = [text_of(line) for line in load_lines([row("n1", BUSY)], LoadHistory(), 1.0, 70, 2, UNICODE)]
     assert lines[1].split() == ["n1", "40", "%", "30", "%", "96", "%", "90.0M"]
     assert max(map(len, lines)) <= 70

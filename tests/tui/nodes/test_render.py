@@ -91,7 +91,7 @@ def told(view: ClusterView, now: float, rtt_ms: float = 0.5, stored: int = 0, se
     return reduce(view, events.NodeReported("n1", said), now)
 
 
-def test_each_report_adds_one_round_trip_time_up_to_a_limit_and_a_node_has_that_of_its_peers():
+def test_each_report_adds_one_round_trip_time_up_to_a_limit_and_a_node_shows_the_mean_from_its_peers():
     traffic, view = Traffic(), told(healthy(), 1.0, 1.5)
     for _ in range(3):
         traffic.observe(view)
@@ -173,7 +173,7 @@ def test_the_progress_of_draining_is_computed_from_successive_reports():
     drains = drains_after(drains, [DrainReport(N1, 60)], 14.0)
     assert drains[N1].text == "60 chunks left, about 6.0 s (10/s)"
     drains = drains_after(drains, [DrainReport(N1, 120)], 15.0)
-    assert drains[N1].text == "120 chunks left", "more came: it begins anew"
+    assert drains[N1].text == "120 chunks left", "more came: it starts again"
     drains = drains_after(drains, [DrainReport(N1, 0), DrainReport(N2, -1)], 20.0)
     assert (drains[N1].text, drains[N1].safe) == (SAFE, True)
     assert (drains[N2].text, drains[N2].safe) == ("counting what is left", False)
@@ -182,9 +182,9 @@ def test_the_progress_of_draining_is_computed_from_successive_reports():
 
 def test_a_change_of_several_nodes_has_a_line_for_each():
     assert text_of(preview_line("n1", FOUND)) == "n1       moves 1,204 copies, 4.00 GiB; nothing at risk"
-    assert "3 chunks at risk meanwhile" in text_of(preview_line("n1", replace(FOUND, at_risk_chunks=3)))
+    assert "3 chunks temporarily at risk" in text_of(preview_line("n1", replace(FOUND, at_risk_chunks=3)))
     assert "1 chunk would have no copy left" in text_of(preview_line("n1", replace(FOUND, lost_chunks=1)))
-    assert text_of(preview_line("\x1bn1", "nobody answers")) == "\\x1bn1   not known: nobody answers"
+    assert text_of(preview_line("\x1bn1", "nobody answers")) == "\\x1bn1   no preview: nobody answers"
 
 
 def why_not(*rows: NodeRow, can_run_nodes: bool = True) -> dict[str, str]:
@@ -196,10 +196,10 @@ UP, ENDED = (NodeRow("n1", "n1", state, local=True) for state in (NodeState.UP, 
 
 
 def test_an_action_is_offered_if_it_is_possible_for_one_of_the_marked_nodes():
-    assert why_not(UP) == {"start": "it runs already"}
-    assert why_not(UP, UP)["start"] == "they run already"
+    assert why_not(UP) == {"start": "already running"}
+    assert why_not(UP, UP)["start"] == "already running"
     assert "start" not in why_not(ENDED)
-    assert why_not(ENDED)["kill"] == why_not(ENDED)["stop"] == "it does not run"
+    assert why_not(ENDED)["kill"] == why_not(ENDED)["stop"] == "not running"
     assert why_not(UP, ENDED) == {}
 
 
@@ -210,7 +210,7 @@ def test_a_node_on_another_machine_cannot_be_started_or_killed():
     assert why_not(UP, UP, can_run_nodes=False)["kill"] == "they run elsewhere"
 
 
-def test_a_node_that_could_not_be_created_is_tried_again_or_forgotten():
+def test_a_node_that_could_not_be_created_is_retried_or_discarded():
     unmade = NodeRow("x", "x", NodeState.UNMADE, local=True, wish=NewNode("x"))
     assert [item.id for item in node_items([unmade], can_run_nodes=True)] == ["add", "remove_node"]
 
@@ -227,7 +227,7 @@ def test_losing_last_copies_or_the_majority_is_dangerous():
     view = view_of(events.LinkOpened("n1"), events.NodeReported("n1", told))
     found = consequences(view, row(view, "n1"))
     assert found.grave
-    assert "7 chunks have one copy only" in found.lines[1]
+    assert "7 chunks have only one copy" in found.lines[1]
     assert "Only 1 of 3 voters" in found.lines[2]
 
 
@@ -237,7 +237,7 @@ def test_stopping_all_possible_holders_of_a_chunk_is_dangerous():
     rows = [row(view, "n1"), *node_rows(view)[1:2]]
     found = consequences(view, *rows)
     assert found.grave
-    assert f"on {rows[0].name} and {rows[1].name} are out of reach then" in found.lines[0]
+    assert f"on {rows[0].name} and {rows[1].name} will be unavailable" in found.lines[0]
     assert "5 chunks have 2 copies or fewer" in found.lines[1]
     assert "Only 1 of 3 voters" in found.lines[2]
 
@@ -246,8 +246,8 @@ def test_unknown_effects_are_not_mentioned_and_running_transfers_are_counted():
     view, ended = healthy(), row(healthy(), "n1")
     assert consequences(ClusterView(), ended).lines == ()
     assert len(consequences(view, ended).lines) == 1
-    assert "1 transfer under way: it continues" in consequences(view, ended, moving=1).lines[-1]
-    assert "2 transfers under way: they continue" in consequences(view, ended, moving=2).lines[-1]
+    assert "1 transfer in progress: it continues" in consequences(view, ended, moving=1).lines[-1]
+    assert "2 transfers in progress: they continue" in consequences(view, ended, moving=2).lines[-1]
 
 
 def test_an_address_with_a_long_port_fits_at_80_columns():

@@ -1,4 +1,6 @@
-"""Nodes that are dead, silent, of another version, or no nodes at all: the reason is said, and nothing hangs."""
+"""Endpoints that are dead, silent, of another version or not dfs nodes: the dashboard shows the reason and does not
+hang.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""Links between nodes: rows, detail, actions, and who reaches whom."""
+"""Connections between nodes: rows, details, confirmation texts, and the reachability matrix."""
 
 from dfs_tui.cluster import events
 from dfs_tui.cluster.state import reduce
@@ -13,7 +13,7 @@ def said(row: Row, column: str) -> str:
     return text_of(row.get(column, ()))
 
 
-def test_a_stopped_node_has_no_links_and_a_lost_one_has_old_ones():
+def test_a_stopped_node_has_no_links_and_a_lost_one_has_stale_ones():
     view = reduce(healthy(), events.LinkDropped("n1"), 1.0)
     assert {link.seen_by for link in peer_links(view)} == {"n2", "n3"}
     view = reduce(view, events.LinkLost("n2", "gone", 9.0), 8.0)
@@ -48,28 +48,28 @@ def said_link_actions(seen_by: str, name: str, leader: str) -> str:
 
 def test_a_ban_explains_its_effects_and_that_only_the_leader_sends_the_log():
     told = said_link_actions("n2", "n3", N1)
-    assert "n2 counts n3 as down then, and n3 counts n2 as down" in told
-    assert "counts as out, and its copies are made" in told
-    assert "leads" not in told
-    assert "n1 leads: n3 gets no new log entries" in said_link_actions("n1", "n3", N1)
-    assert "n2 leads: n1 gets no new log entries" in said_link_actions("n1", "n2", N2)
+    assert "n2 and n3 will see each other as down" in told
+    assert "is marked out and its copies are rebuilt" in told
+    assert "is the leader" not in told
+    assert "n1 is the leader: n3 will get no new log entries" in said_link_actions("n1", "n3", N1)
+    assert "n2 is the leader: n1 will get no new log entries" in said_link_actions("n1", "n2", N2)
 
 
 def test_a_question_about_links_names_each_and_says_that_closed_ones_are_opened_again():
     view = healthy()
     links = peer_links(view)
     (line,) = disconnect_lines(links[:1])
-    assert "n1 drops its link to n2" in str(line)
-    assert "dial at once" in str(line)
+    assert "n1 drops its connection to n2" in str(line)
+    assert "reconnect immediately" in str(line)
     for lines in (disconnect_lines(links), ban_lines(view, links)):
         told = " ".join(line if isinstance(line, str) else text_of(line) for line in lines)
         assert all(f"{link.seen_by}>{link.name}" in told for link in links)
-    assert "One of them leads" in told
+    assert "One of them is the leader" in told
     aside = [link for link in links if N1 not in link.nodes]
-    assert "leads" not in str(ban_lines(view, aside))
+    assert "is the leader" not in str(ban_lines(view, aside))
 
 
-def test_a_network_split_is_shown_as_parts():
+def test_a_network_split_is_shown_as_groups():
     view = healthy()
     for name, other in (("n1", {"n3": "down"}), ("n2", {"n3": "down"}), ("n3", {"n1": "down", "n2": "down"})):
         view = reduce(view, events.NodeReported(name, report(name, **other)), 0.0)

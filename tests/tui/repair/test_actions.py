@@ -1,4 +1,4 @@
-"""Links, background workers, the speed of repair, gateways and the recovery sheet."""
+"""Actions on connections, background workers, the repair limit, gateways and the recovery sheet."""
 
 from unittest import mock
 
@@ -25,7 +25,7 @@ async def test_a_ban_is_explained_shown_at_both_ends_and_on_the_home_screen_and_
     await on_link(drive, "n1", "n3")
     await drive.press("B")
     assert "Ban n3 from n1?" in drive.text
-    assert "n1 leads: n3 gets no new log entries" in drive.text
+    assert "n1 is the leader: n3 will get no new log entries" in drive.text
     await drive.press("h")
     await on_link(drive, "n3", "n1")
     await drive.sees("n1 refuses n3: banned, 59 min")
@@ -53,7 +53,7 @@ async def test_a_ban_that_is_refused_or_cannot_be_asked_for_says_why(drive):
     drive.app.bridge.receive(LinkLost("n1", "silent for 5 s", drive.clock.now() + 60.0))
     await drive.look()
     await drive.press("B")
-    assert "n1 does not answer, so it cannot be changed." in drive.message
+    assert "n1 is not responding, so its connections cannot be changed." in drive.message
     assert len(drive.app.bridge.row_marks["peers"]) == 1, "it stays marked"
 
 
@@ -64,15 +64,15 @@ async def test_commands_ask_the_same_questions_as_keys(drive):
     await drive.until(lambda: bool(drive.cluster.nodes["n2"].bans))
     await drive.sees("○ banned")
     await drive.command("peers ban n2 n4")
-    assert "n2 refuses n4 as it is." in drive.message
+    assert "n2 has already banned n4." in drive.message
     await drive.command("peers allow n2 n4")
     await drive.sees("n2 accepts n4 again")
     await drive.command("peers disconnect n2 n4")
     await drive.sees("Disconnect n2 from n4?")
     await drive.press("D")
-    await drive.sees("n2 dropped its link to n4")
+    await drive.sees("n2 dropped its connection to n4")
     await drive.command("peers ban n2 n9")
-    assert "There is no link from n2 to n9" in drive.message
+    assert "There is no connection from n2 to n9" in drive.message
 
 
 async def on_worker(drive: Drive, row: str) -> None:
@@ -96,7 +96,7 @@ async def test_a_worker_can_be_paused_and_resumed(drive):
     await on_worker(drive, "n3/scrub")
     assert "1 paused" in drive.text
     await drive.press("P")
-    await drive.sees("scrub on n3 goes on")
+    await drive.sees("scrub on n3 has resumed")
     assert not paused(drive)
     await drive.press("at")
     assert ":workers pause scrub n3" in drive.text
@@ -111,17 +111,17 @@ async def test_marked_workers_are_changed_together_with_a_chosen_pace(drive):
     await drive.press("W")
     assert "Pace of scrub on n4" in drive.text
     await drive.press("t")
-    await drive.sees("now rests 20 times as long")
+    await drive.sees("now idles 20 times as long")
     assert drive.cluster.nodes["n4"].paces == {"scrub": 20.0}
 
 
 async def test_the_menu_can_change_the_worker_on_all_nodes(drive):
     await on_worker(drive, "n3/resync")
     await drive.press("x", "a")
-    await drive.sees("resync on 5 nodes is paused, also after a restart; repair needs it")
+    await drive.sees("resync on 5 nodes is paused, even across restarts; repair needs it")
     assert paused(drive) == {f"n{number}/resync" for number in range(1, 6)}
     await drive.press("x", "S")
-    await drive.sees("5 nodes now read all their chunks again")
+    await drive.sees("5 nodes are scrubbing their chunks")
     await drive.press("x", "c")
     await drive.sees("0 chunks of 0 B are being freed")
 
@@ -134,9 +134,9 @@ async def test_commands_change_workers_and_name_unknown_ones(drive):
     await drive.command("workers resume all")
     await drive.until(lambda: not paused(drive))
     await drive.command("workers pause nothing")
-    assert "There is no worker nothing; there are audit, collect, resync, scrub." in drive.message
+    assert "There is no worker nothing; choose from audit, collect, resync, scrub." in drive.message
     await drive.command("scrub n9")
-    assert "There is no node n9" in drive.message
+    assert "Node n9 is unknown" in drive.message
 
 
 async def hurt(drive: Drive) -> None:
@@ -150,11 +150,11 @@ async def test_in_the_recovery_view_brackets_change_the_repair_limit(drive):
     assert "max speed unlimited  [ ] change" in drive.text
     assert "[ Slower  ] Faster" in drive.text
     await drive.press("left_square_bracket", "left_square_bracket")
-    assert "max speed 512 MiB/s a node" in drive.text
+    assert "max speed 512 MiB/s per node" in drive.text
     await drive.until(lambda: drive.cluster.repair_limit == 512 << 20)
     await drive.press("right_square_bracket", "right_square_bracket", "right_square_bracket")
     await drive.until(lambda: drive.cluster.repair_limit == 0)
-    assert "It cannot go faster" in drive.message
+    assert "Repair cannot go faster" in drive.message
     await drive.press("at")
     assert "dfs-core settings repair_bytes_s 536870912" in drive.text
     drive.answer(change_setting=mock.AsyncMock(side_effect=SourceError("no majority")))
@@ -185,17 +185,17 @@ async def test_copies_on_a_restarted_node_are_reported_as_returned(drive):
     await drive.press("K", "k", "1", "t")
     await drive.sees("with fewer than 3 copies")
     await drive.press("2", "S", "1", "t")
-    await drive.sees("healed for free: n2 still has them")
-    await drive.sees("healed in")
+    await drive.sees("needed no repair: n2 still has them")
+    await drive.sees("repaired in")
     await drive.until(lambda: drive.app.bridge.timeline.current is None)
     (incident,) = drive.app.bridge.timeline.incidents
     short = f"{incident.reckoning.worst_under:,}"
     assert f"{short} chunks" in incident.outcome
-    assert f"{short} for free" in incident.outcome, "nobody had begun to make copies"
+    assert f"{short} came back" in incident.outcome, "nobody had begun to make copies"
     assert "0 unreadable at any time" in incident.outcome
     assert drive.app.bridge.log.text.count(f"n2: {incident.outcome}") == 1
     await drive.press("at")
-    await drive.sees("Killed n2; healed in")
+    await drive.sees("Killed n2; repaired in")
 
 
 async def test_the_recovery_sheet_is_confirmed_and_leaves_no_trace():
@@ -237,10 +237,10 @@ async def test_gateways_access_keys_and_operators_are_listed(drive):
     drive.answer(list_access=mock.AsyncMock(side_effect=SourceError("no majority")))
     await drive.press("escape")
     await drive.pass_time(AGAIN_S)
-    await drive.sees("The access keys are not known: no majority")
+    await drive.sees("Could not list the access keys: no majority")
 
 
-async def test_a_synchronised_folder_is_a_transfer_that_goes_on(drive):
+async def test_a_synced_folder_is_listed_as_an_ongoing_transfer(drive):
     told = drive.app.bridge.view.reports["n1"].report
     folder = watched_of("/srv/photos", "photos", "up", drive.clock.wall(), problem="the disk is full")
     drive.app.bridge.receive(NodeReported("n1", replace(told, folders=(folder,))))
@@ -251,10 +251,10 @@ async def test_a_synchronised_folder_is_a_transfer_that_goes_on(drive):
     assert "to the store" in drive.text
 
 
-async def test_what_loses_no_file_is_deleted_to_make_room(drive):
+async def test_freeing_space_can_be_limited_to_what_loses_no_file(drive):
     await drive.command("free")
-    await drive.sees("Make room?")
-    assert "versions: 5.00 MiB. Lost with it: files can no longer be" in drive.text
+    await drive.sees("Free up space?")
+    assert "versions: 5.00 MiB. You would lose: files can no longer be" in drive.text
     await drive.press("F")
-    await drive.sees("become free within a minute")
+    await drive.sees("will be freed within a minute")
     assert drive.cluster.freed == {"deleted"}

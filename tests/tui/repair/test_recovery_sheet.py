@@ -1,4 +1,4 @@
-"""The recovery sheet is on screen only while it is asked for, with a code that a camera can read."""
+"""The recovery sheet is shown only on request, with a QR code that a camera can read."""
 
 import os
 from unittest import mock
@@ -45,7 +45,7 @@ def shows_letters(dialog: Shown) -> bool:
 @pytest.mark.parametrize("size", [(120, 36), (80, 50)])
 async def test_text_and_code_are_shown_on_demand(size):
     async with shown(lambda: SheetDialog(read, UNICODE), size) as dialog:
-        assert "Whoever has it can read every stored file" in " ".join(dialog.text.split())
+        assert "Anyone who has it can read every stored file" in " ".join(dialog.text.split())
         assert not shows_letters(dialog)
         await dialog.press("s")
         for line in REAL.text().splitlines()[1:]:
@@ -59,7 +59,7 @@ async def test_text_and_code_are_shown_on_demand(size):
     ("glyphs", "size", "why"),
     [(UNICODE, (80, 24), "too small for the QR code"), (ASCII, (120, 50), "'dfs-core recovery export sheet.png'")],
 )
-async def test_without_room_for_the_code_the_text_is_complete(glyphs, size, why):
+async def test_without_space_for_the_code_the_text_is_complete(glyphs, size, why):
     async with shown(lambda: SheetDialog(read, glyphs), size) as dialog:
         await dialog.press("s")
         assert shows_letters(dialog)
@@ -78,7 +78,7 @@ async def test_the_reason_is_shown_if_there_is_no_sheet():
 async def test_a_browser_can_only_confirm_it():
     async with shown(lambda: SheetDialog(None, UNICODE)) as dialog:
         await dialog.press("s")
-        assert "A browser does not get it" in dialog.text
+        assert "never sent to a browser" in dialog.text
         assert "Show it here" not in dialog.text
         await dialog.press("c")
         assert dialog.app.answers == ["confirm"]

@@ -1,4 +1,4 @@
-"""How far healing is."""
+"""The display of repair progress, the repair limit and under-replicated keys."""
 
 import pytest
 
@@ -24,11 +24,11 @@ def test_chunks_are_counted_by_copies_and_surplus_ones_are_not_shown():
 
 
 def test_the_short_form_names_missing_copies_even_before_repair_starts():
-    assert "31 chunks short of copies" in text_of(heal_line(SHORT, ASCII))
+    assert "31 chunks under-replicated" in text_of(heal_line(SHORT, ASCII))
     busy = replace(SHORT, under_chunks=187_243, repair=Repair(187_243, 99_000, 128 << 30, 3 << 30, 200.0))
     assert len(text_of(heal_line(busy, ASCII))) < 80
     waiting = replace(SHORT, repair=Repair())
-    assert text_of(heal_line(waiting, ASCII)) == "! 31 chunks short of copies"
+    assert text_of(heal_line(waiting, ASCII)) == "! 31 chunks under-replicated"
     assert heal_line(report("n1"), ASCII) == ()
 
 
@@ -55,7 +55,7 @@ def test_the_repair_limit_changes_by_powers_of_two(limit, step, rate, then):
     assert next_limit(limit, step, rate) == then
 
 
-def test_the_repair_limit_names_no_key_where_none_works():
+def test_the_repair_limit_names_no_shortcut_where_none_works():
     assert [text_of(line) for line in limit_line(0, changeable=False)] == ["max speed unlimited"]
     assert limit_line(-1, changeable=True) == []
 
@@ -68,10 +68,10 @@ def test_too_few_nodes_for_the_copies_are_named_instead_of_the_limit():
     def said(**changes: object) -> str:
         return "".join(map(text_of, outlook(replace(picture_of(view), **changes))))
 
-    assert said() == "No node is free for more copies: S starts n3, a adds one"
-    assert said(changeable=False) == "No node is free for more copies: start n3 or add one"
+    assert said() == "Too few nodes for more copies: S starts n3, a adds one"
+    assert said(changeable=False) == "Too few nodes for more copies: start n3 or add one"
     enough = NodeReported("n1", replace(short, copies=2, repair=Repair(7, 7, 7 << 20, 1e6, 7.0), repair_limit=1 << 20))
-    assert said(view=reduce(view, enough, 2.0)) == "max speed 1.00 MiB/s a node  [ ] change"
+    assert said(view=reduce(view, enough, 2.0)) == "max speed 1.00 MiB/s per node  [ ] change"
     assert outlook(picture_of(healthy())) == [], "there is nothing to limit"
 
 
@@ -87,5 +87,5 @@ def test_keys_with_the_fewest_copies_come_first_and_uncounted_ones_are_omitted()
 
 def test_a_row_shows_its_copies_and_when_it_will_be_complete():
     assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 1), 3, ASCII)["said"]) == "1 of 3"
-    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["said"]) == "+ whole"
+    assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["said"]) == "+ done"
     assert text_of(weak_cells(entry_of("\x1b", 1, 5, 0.0, 3), 3, ASCII)["key"]) == "\\x1b"

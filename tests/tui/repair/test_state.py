@@ -1,4 +1,4 @@
-"""Workers of all nodes."""
+"""The table of background workers, and the commands that control them."""
 
 import pytest
 
@@ -75,8 +75,8 @@ def test_a_worker_command_round_trips(typed, wish):
 @pytest.mark.parametrize(
     ("typed", "said"),
     [
-        ("stop scrub", "not 'stop'"),
-        ("pause", "pause which worker?"),
+        ("stop scrub", "Unknown worker action 'stop'"),
+        ("pause", "Name the worker to pause"),
         ("pace scrub", "0 to 1000"),
         ("pace scrub fast", "0 to 1000"),
         ("pace scrub nan", "0 to 1000"),
@@ -90,12 +90,12 @@ def test_an_invalid_worker_command_is_explained(typed, said):
 
 
 def test_the_result_names_workers_and_nodes_and_warns_if_repair_is_paused():
-    assert done_words(WorkerRequest("pause", "scrub"), [SCRUB]) == "scrub on n3 is paused, also after a restart"
+    assert done_words(WorkerRequest("pause", "scrub"), [SCRUB]) == "scrub on n3 is paused, even across restarts"
     two = [WorkerAt("n1", "n1", "resync"), WorkerAt("n3", "n3", "scrub")]
     said = done_words(WorkerRequest("pause", "all"), two)
-    assert said == "resync and scrub on n1 and n3 are paused, also after a restart; repair needs it"
-    assert done_words(WorkerRequest("resume", "all"), two) == "resync and scrub on n1 and n3 go on"
-    assert "now rests 4 times as long as it works" in done_words(WorkerRequest("pace", "scrub", "", 4.0), [SCRUB])
+    assert said == "resync and scrub on n1 and n3 are paused, even across restarts; repair needs it"
+    assert done_words(WorkerRequest("resume", "all"), two) == "resync and scrub on n1 and n3 have resumed"
+    assert "now idles 4 times as long as it works" in done_words(WorkerRequest("pace", "scrub", "", 4.0), [SCRUB])
 
 
 def test_the_menu_offers_pause_or_resume_and_all_nodes_if_there_are_several():

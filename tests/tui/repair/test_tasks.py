@@ -62,7 +62,7 @@ async def test_repair_can_be_hurried_and_limited(bridge, monkeypatch):
         await repair.limit_repair(bridge, bytes_s)
     assert [call.args[1] for call in limit.await_args_list] == [80 << 20, 0, 7]
     assert said(bridge) == [
-        "5 nodes repair now, without waiting for retries",
+        "Repair started on 5 nodes, skipping retry delays",
         "Repair is limited to 80.0 MiB/s on each node",
         "Repair has no limit",
         "the repair limit was not changed: no majority",
@@ -85,17 +85,17 @@ async def test_a_command_to_all_nodes_names_those_that_do_not_answer(bridge, mon
 
     monkeypatch.setattr(bridge.source, "ask", answer)
     await repair.set_workers(bridge, WorkerRequest("pause", "scrub"), EVERY)
-    assert said(bridge) == ["n2: no answer within 15 s", "scrub on n1 is paused, also after a restart"]
+    assert said(bridge) == ["n2: no answer within 15 s", "scrub on n1 is paused, even across restarts"]
     (action,) = bridge.activity.entries.values()
     assert (action.line, action.failed) == (":workers pause scrub", True)
 
 
 async def test_scrub_and_collect_report_their_results(bridge, monkeypatch):
     await repair.scrub(bridge, [("n1", "n1")], everywhere=False)
-    assert said(bridge) == ["n1 now reads all its chunks again; 7 shows how far"]
+    assert said(bridge) == ["n1 is scrubbing its chunks; 7 shows progress"]
     for found, text in (
-        (CollectReported(2, 4096, PendingFree(chunks=1), ""), "2 chunks of 4.00 KiB are being freed; 1 more wait"),
-        (CollectReported(0, 0, PendingFree(), "the history of settings is frozen"), "Nothing is collected now"),
+        (CollectReported(2, 4096, PendingFree(chunks=1), ""), "2 chunks of 4.00 KiB are being freed; 1 more still"),
+        (CollectReported(0, 0, PendingFree(), "the history of settings is frozen"), "Cannot collect garbage now"),
     ):
         monkeypatch.setattr(GeneratedClient, "collect", mock.AsyncMock(return_value=found))
         await repair.collect(bridge)
@@ -112,10 +112,10 @@ async def test_an_export_overwrites_no_file_and_reports_disk_errors(tmp_path, br
     await save_log(bridge, str(tmp_path / "mine.txt"), "three\n")
     assert (tmp_path / "mine.txt").read_text(encoding="utf-8") == "three\n"
     await save_log(bridge, str(tmp_path / "mine.txt" / "below"), "four\n")
-    assert said(bridge)[-1].startswith("the log was not written: ")
+    assert said(bridge)[-1].startswith("could not save the log: ")
 
 
-def test_actions_and_messages_are_shown_after_the_next_update_and_a_listener_gets_them_at_once(bridge):
+def test_actions_and_messages_are_shown_after_the_next_update_and_a_listener_gets_them_immediately(bridge):
     told: list[SourceEvent] = []
     bridge.tap = told.append
     name = bridge.begin("dfs-core rm a")

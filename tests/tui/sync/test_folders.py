@@ -1,4 +1,4 @@
-"""Folders: what this machine keeps the same, what waits for an answer, and two versions side by side."""
+"""The Folders view: synced folders, confirmation of mass deletions, and the two versions of a conflict."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,9 +34,9 @@ def keep(path: Path | str, **state: object) -> SyncedFolder:
     return made
 
 
-async def test_a_folder_that_waits_is_told_and_answered(drive):
+async def test_a_folder_that_needs_confirmation_is_reported_and_can_be_confirmed(drive):
     keep("/srv/letters", state="waits", questions=(ASKED,))
-    await drive.until(lambda: "waits for your answer: 8 shows it" in drive.message)
+    await drive.until(lambda: "needs your confirmation: press 8" in drive.message)
     await drive.press("8")
     await drive.until(lambda: "/srv/letters: is empty" in drive.text)
     await drive.press("enter")
@@ -79,12 +79,12 @@ def test_a_new_folder_uses_the_cluster_on_screen(home, monkeypatch):
     assert reach_of(str(home), "") == NodeTarget(), "this machine's own node is the usual one"
 
 
-def test_if_nothing_runs_the_key_that_starts_it_is_named():
+def test_a_stopped_sync_service_is_shown_with_the_shortcut_that_starts_it():
     assert stopped_text(changeable=True).endswith(": R starts it.")
     assert "dfs-core folder resume" in stopped_text(changeable=False)
 
 
-async def test_no_folder_is_kept_the_same_with_the_demo(drive):
+async def test_no_folder_can_be_synced_with_the_demo(drive):
     drive.app.clusters.known = {DEMO: lambda: drive.app.bridge.source}
     await drive.press("8", "A")
-    assert "it is deleted when you leave" in drive.message
+    assert "it is deleted when you quit" in drive.message

@@ -1,4 +1,4 @@
-"""Text on screen: spans, signs, numbers and times."""
+"""Cells, column layout, glyphs, and the formatting of numbers, times and names."""
 
 import subprocess
 import unicodedata
@@ -66,7 +66,7 @@ def signs_of(glyphs: Glyphs) -> tuple[str, ...]:
 
 
 @pytest.mark.parametrize("glyphs", [UNICODE, ASCII])
-def test_every_sign_is_one_cell_wide_and_each_state_has_its_own(glyphs):
+def test_every_glyph_is_one_cell_wide_and_each_state_has_its_own(glyphs):
     assert {sign: cell_len(sign) for sign in signs_of(glyphs) if cell_len(sign) != 1} == {}
     states = {glyphs.up, glyphs.down, glyphs.stopped, glyphs.leaving, glyphs.suspect, glyphs.attention}
     assert len(states) == 6, "colour alone does not tell them apart"
@@ -171,7 +171,7 @@ def test_padded_text_has_exactly_its_width(text, width):
         ("/a", "/", "/a"),
     ],
 )
-def test_the_home_folder_is_shown_as_a_tilde(path, home, said, monkeypatch):
+def test_the_home_directory_is_shown_as_a_tilde(path, home, said, monkeypatch):
     monkeypatch.setenv("HOME", home)
     assert fmt.tilde(path) == said
 

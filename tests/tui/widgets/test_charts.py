@@ -1,4 +1,4 @@
-"""Bars that do not lie at their ends."""
+"""Progress bars, sparklines and graphs."""
 
 import pytest
 from rich.cells import cell_len

@@ -1,4 +1,4 @@
-"""Questions with a few answers."""
+"""Confirmation dialogs and menus."""
 
 from dfs_tui.widgets.cells import UNICODE, Item
 from dfs_tui.widgets.confirm_dialogs import ConfirmDialog, MenuDialog, ask_name
@@ -33,7 +33,7 @@ async def test_in_a_small_window_all_answers_are_in_sight():
     many = [("k", "Kill all three of them"), ("D", "Drain all three instead"), ("x", "Neither")]
     async with shown(lambda: ConfirmDialog("Kill them?", ["They end."], many, UNICODE), size=(60, 20)) as dialog:
         await dialog.press("enter")
-        assert "Enter is no answer here" in dialog.text
+        assert "Enter does not confirm" in dialog.text
         assert "Cancel" in dialog.text
         assert "…" not in dialog.text
 
@@ -53,15 +53,15 @@ async def test_in_a_small_window_text_scrolls_and_its_answer_stays_in_sight():
 
 
 async def test_only_the_name_itself_confirms():
-    async with shown(lambda: ask_name("n3", ["It is deleted for ever."], UNICODE)) as dialog:
+    async with shown(lambda: ask_name("n3", ["It is deleted permanently."], UNICODE)) as dialog:
         assert "Remove n3?" in dialog.text
         await dialog.press("enter")
         await dialog.write("n2")
         await dialog.press("enter")
         assert dialog.app.answers == []
-        assert "This is not n3: nothing has happened." in dialog.text
+        assert "That does not match n3: nothing was changed." in dialog.text
         await dialog.press("backspace")
-        assert "nothing has happened" not in dialog.text
+        assert "nothing was changed" not in dialog.text
         await dialog.write("3")
         assert "enter Remove it" in dialog.text
         await dialog.press("enter")
@@ -69,8 +69,8 @@ async def test_only_the_name_itself_confirms():
 
 
 ITEMS = (
-    Item("start", "S", "Start", "it", "it runs already"),
-    Item("kill", "K", "Kill", "at once"),
+    Item("start", "S", "Start", "it", "already running"),
+    Item("kill", "K", "Kill", "abruptly"),
     Item("log", "l", "Log"),
 )
 
@@ -81,7 +81,7 @@ def dialog_of_menu(chosen: str = "") -> MenuDialog:
 
 async def test_an_entry_is_chosen_by_its_key_or_by_enter_unless_it_is_disabled():
     async with shown(dialog_of_menu) as dialog:
-        assert "it runs already" in dialog.text
+        assert "already running" in dialog.text
         await dialog.press("S", "enter")
         assert dialog.app.answers == []
         await dialog.press("K")

@@ -1,4 +1,4 @@
-"""What all dialogs share."""
+"""Behaviour that all dialogs share."""
 
 from rich.style import Style as RichStyle
 from textual.color import Color

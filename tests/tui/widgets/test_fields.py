@@ -1,4 +1,4 @@
-"""Fields to type in."""
+"""Text input fields."""
 
 import asyncio
 from collections.abc import Sequence

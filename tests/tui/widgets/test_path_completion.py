@@ -1,4 +1,4 @@
-"""Paths are completed as one types them."""
+"""Tab completion of typed paths."""
 
 from collections.abc import Sequence
 
@@ -53,7 +53,7 @@ def test_completion_continues_while_it_is_unambiguous(typed, text, choices):
     assert (found.text, found.choices) == (text, choices)
 
 
-def test_a_tilde_is_the_home_folder_only_at_the_start():
+def test_a_tilde_is_the_home_directory_only_at_the_start():
     assert expand("~/a") == "/home/me/a"
     assert expand("~") == "/home/me"
     assert expand("/x/~/a") == "/x/~/a"

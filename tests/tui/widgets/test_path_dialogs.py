@@ -1,4 +1,4 @@
-"""Dialogs that ask for a place."""
+"""The dialogs that prompt for a path, and the file browser."""
 
 from dfs_tui.widgets.cells import UNICODE, text_of
 from dfs_tui.widgets.path_dialogs import BrowseDialog, ask_file, choice_lines
@@ -30,7 +30,7 @@ def dialog_of(folder="/data/ann"):
     return BrowseDialog(folder, list_folder=listed, glyphs=UNICODE)
 
 
-async def test_folders_come_first_and_enter_selects_a_file():
+async def test_directories_come_first_and_enter_selects_a_file():
     async with shown(dialog_of) as dialog:
         await dialog.sees("b.raw")
         order = [dialog.text.index(name) for name in ("empty/", "only/", "pics/", "A [bold]\\x1b[2J.txt", "b.raw")]
@@ -39,7 +39,7 @@ async def test_folders_come_first_and_enter_selects_a_file():
         assert dialog.app.answers == [("/data/ann/b.raw",)]
 
 
-async def test_a_path_in_the_home_folder_is_shown_relative_to_it(monkeypatch):
+async def test_a_path_in_the_home_directory_is_shown_relative_to_it(monkeypatch):
     monkeypatch.setenv("HOME", "/data/ann")
     async with shown(lambda: dialog_of("/data/ann/pics")) as dialog:
         await dialog.sees("1.raw")
@@ -47,7 +47,7 @@ async def test_a_path_in_the_home_folder_is_shown_relative_to_it(monkeypatch):
         assert "/data/ann" not in dialog.text
 
 
-async def test_leaving_a_folder_returns_to_its_row():
+async def test_leaving_a_directory_returns_to_its_row():
     async with shown(dialog_of) as dialog:
         await dialog.sees("pics/")
         await dialog.press("j", "j", "enter")
@@ -62,7 +62,7 @@ async def test_leaving_a_folder_returns_to_its_row():
         assert dialog.app.answers == [None]
 
 
-async def test_files_in_several_folders_can_be_marked_and_selected_together():
+async def test_files_in_several_directories_can_be_marked_and_selected_together():
     async with shown(lambda: dialog_of("/data/ann/pics")) as dialog:
         await dialog.sees("1.raw")
         await dialog.press("space", "space", "space", "k", "k", "space", "left")
@@ -71,7 +71,7 @@ async def test_files_in_several_folders_can_be_marked_and_selected_together():
         assert dialog.app.answers == [("/data/ann/pics/2.raw", "/data/ann/pics/3.raw", "/data/ann/empty")]
 
 
-async def test_a_whole_folder_can_be_selected_and_hidden_names_shown():
+async def test_a_whole_directory_can_be_selected_and_hidden_names_shown():
     async with shown(dialog_of) as dialog:
         await dialog.sees("b.raw")
         assert ".secret" not in dialog.text
@@ -81,7 +81,7 @@ async def test_a_whole_folder_can_be_selected_and_hidden_names_shown():
         assert dialog.app.answers == [("/data/ann/pics",)]
 
 
-async def test_an_empty_folder_says_so_and_selects_nothing():
+async def test_an_empty_directory_says_so_and_selects_nothing():
     async with shown(lambda: dialog_of("/data/ann/empty")) as dialog:
         await dialog.sees("Nothing is here, or it cannot be read")
         await dialog.press("s", "space", "enter")
@@ -98,7 +98,7 @@ async def test_the_target_file_is_shown_and_completed():
         await dialog.sees("news.txt")
         await dialog.press("ctrl+u", "enter")
         assert dialog.app.answers == [], "an empty place is none"
-        assert "a folder or a path" in dialog.text
+        assert "type a directory or a path" in dialog.text
         await dialog.write("/tmp/mine.txt")
         assert "writes  /tmp/mine.txt" in dialog.text
         await dialog.press("enter")

@@ -1,4 +1,4 @@
-"""A terminal shows the same whether it gets all that the toolkit paints or only what changed."""
+"""A terminal looks the same whether it receives all of Textual's output or only the changed cells."""
 
 import re
 from functools import partial
@@ -78,10 +78,10 @@ def test_any_sequence_of_paintings_looks_the_same(updates):
         terminals.assert_same()
 
 
-def test_a_strange_letter_after_a_long_text_is_sent_as_it_is():
+def test_a_character_of_uncertain_width_after_a_long_text_is_sent_as_it_is():
     update = f"\x1b[1;1H{'a' * 70}\U0010eeee\x1b[1;1H"
     terminals = Terminals(80, 1)
-    terminals.write(update)  # with a pattern that goes back for each letter, this would take for ever
+    terminals.write(update)  # with a pattern that goes back for each letter, this would take far too long
     terminals.assert_same()
 
 
@@ -92,7 +92,7 @@ def test_what_was_painted_for_a_wider_window_is_not_relied_on():
     assert "d" in painting.sent("\x1b[1;1Habcd\x1b[1;1H")
 
 
-def test_what_was_painted_for_a_higher_window_leaves_nothing_in_the_last_row():
+def test_what_was_painted_for_a_taller_window_leaves_nothing_in_the_last_row():
     terminals = Terminals(WIDTH, 3)
     terminals.write("\x1b[3;1Habc\x1b[4;1Hxyz\x1b[1;1H")  # laid out before the window became lower
     terminals.write("\x1b[3;1Habc\x1b[1;1H")
@@ -130,7 +130,7 @@ async def test_a_letter_of_a_filter_takes_few_bytes(painted):
 
 
 @pytest.mark.parametrize(("keys", "seen"), [("", "HEALTHY"), ("K", "Kill n1?")])
-async def test_a_key_repairs_a_screen_that_another_program_wrote_to(keys, seen, painted):
+async def test_a_shortcut_repairs_a_screen_that_another_program_wrote_to(keys, seen, painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:
         drive.app.painting = terminals.painting
@@ -144,7 +144,7 @@ async def test_a_key_repairs_a_screen_that_another_program_wrote_to(keys, seen, 
         assert not terminals.shows("Broadcast")
 
 
-async def test_a_window_that_is_lower_for_a_moment_is_painted_anew(painted):
+async def test_a_window_that_shrinks_briefly_is_repainted(painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:
         drive.app.painting = terminals.painting

@@ -1,4 +1,4 @@
-"""The table: rows, cursor, filter, and what of it is painted."""
+"""The virtual table: rows, cursor, filter, and which lines are repainted."""
 
 import re
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""Dialogs to read: texts, the help, the versions of a key."""
+"""Read-only dialogs: texts, the help, and the versions of a key."""
 
 from dfs_tui.app.help import HelpDialog
 from dfs_tui.files.preview import FilePreview
@@ -20,7 +20,7 @@ async def test_a_text_scrolls_can_start_at_its_end_and_be_reloaded_and_an_empty_
         await dialog.sees("line 99")
         await dialog.press("r")
         assert dialog.app.answers == [], "it cannot be read again"
-    async with shown(lambda: TextDialog("A log", LINES, UNICODE, start="end", again="r reads again")) as dialog:
+    async with shown(lambda: TextDialog("A log", LINES, UNICODE, start="end", again="r reloads")) as dialog:
         await dialog.sees("line 99")
         await dialog.press("r")
         assert dialog.app.answers == ["again"]
@@ -44,7 +44,7 @@ async def test_more_of_a_long_text_is_read_on_request():
         assert dialog.app.answers == [None]
 
 
-async def test_the_start_of_a_text_comes_back_even_if_its_end_is_none():
+async def test_the_start_of_a_text_comes_back_even_if_its_end_is_not_text():
     async def read(width: int, height: int, text_bytes: int) -> FilePreview | str:
         return (
             FilePreview("the start", [cell("one")], cut=True) if text_bytes > 0 else FilePreview("data", [cell("00")])
@@ -76,7 +76,7 @@ async def test_enter_chooses_an_action_and_ignores_headings():
         assert dialog.app.answers == ["disconnect"], "the keys of this view come first"
 
 
-async def test_the_signs_on_screen_are_explained_and_found_by_their_words():
+async def test_the_symbols_on_screen_are_explained_and_found_by_their_words():
     async with shown(lambda: HelpDialog(USUAL, "cluster", UNICODE)) as dialog:
         assert "this node leads" not in dialog.text
         await dialog.press("slash")

@@ -1,4 +1,4 @@
-"""Lines of text, the tabs, the key hints, and what of them is painted."""
+"""Lines of styled text, the tabs and the key hints."""
 
 from typing import get_args
 
