@@ -52,7 +52,7 @@ class Terminal(HeadlessDriver):
         self.written += data  # with all that the terminal shows already
         app = self._app
         assert isinstance(app, DfsApp)
-        app.painting.sent(data)
+        app.screen_diff.sent(data)
 
     def flush(self) -> None:
         if self.wanted in self.written:

@@ -63,7 +63,7 @@ INTRODUCTION = """# The command line
 
 <!-- Made by docs/make_cli.py from the code; edit it there. -->
 
-`dfs-core VERB --help` describes a verb in full. `python -m dfs_core` is the same program. [json.md](json.md) has the
+`dfs-core COMMAND --help` describes a command in full. `python -m dfs_core` is the same program. [json.md](json.md) has the
 fields of `--json`.
 
 ## Which node a command uses
@@ -84,7 +84,7 @@ the folders. `dfs_core.client.Client.connect()` uses the same order from 5 on.
 
 `init`, `join` and `node` use `--data-dir`, else `DFS_DATA_DIR`, else `node` below `DFS_HOME`.
 
-**From another machine.** `dfs-core invite --role operator` on a node prints an invitation. `dfs-core join LINE` on any
+**From another machine.** `dfs-core invite --role operator` on a node prints an invitation. `dfs-core join INVITATION` on any
 machine makes an operator's folder of it (`--data-dir`, else `DFS_OPERATOR_DIR`, else `operator` below `DFS_HOME`). With
 it, every command accepts `--connect HOST:PORT` and talks to that node over TLS, after checking that it is a member. Of
 several addresses (`--connect A:7000,B:7000`, also in `DFS_CONNECT`), and with `--operator-dir` alone, it uses the first

@@ -104,13 +104,13 @@ tests/simulation/test_witness.py::test_without_each_rule_of_the_witness_some_see
     witness: it acknowledges an entry only with all of its bytes
     witness: it forgets only what every full voter has
     witness: it hands the leadership over
-tests/unit/replication/test_members.py::test_without_looking_who_is_there_a_change_of_voters_stops_the_cluster
+tests/unit/replication/test_members.py::test_without_the_liveness_check_a_change_of_voters_stops_the_cluster
     a voter is demoted only if a majority of the others is there
 tests/cluster/test_vault_hold.py::test_without_the_hold_files_are_lost
     a vault holds what it is ordered to delete
 tests/cluster/test_vault_hold.py::test_with_a_record_of_the_newest_snapshot_only_files_are_lost
     a vault records the arrival of every catalog snapshot
-tests/unit/store/test_deletion_hold.py::test_without_refusing_the_new_a_full_vault_loses_the_past
+tests/unit/store/test_deletion_hold.py::test_a_full_vault_that_accepted_new_chunks_would_lose_held_ones
     a full vault refuses the new
 tests/unit/store/test_deletion_hold.py::test_by_the_wall_clock_a_jump_would_end_the_hold
     the hold counts running time

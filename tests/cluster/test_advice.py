@@ -61,7 +61,7 @@ PATIENCE_S = 60.0
 SOONER = {
     "cli.commands.cluster.LOOK_S": 0.2,
     "cli.commands.cluster.REPORTED_S": 1.0,
-    "replication.log.feature_level.PATIENCE_S": 1.0,
+    "replication.log.feature_level.REPORT_WAIT_S": 1.0,
     "server.maintenance.follower_lag.STUCK_S": 2.0,
     "server.maintenance.health.REPEAT_S": 0.6,
     "server.maintenance.health.SHARE_S": 0.2,
@@ -209,12 +209,12 @@ async def test_a_machine_that_is_off_is_started_or_replaced(own_world, comes_bac
     assert set(copies(own_world).values()) == {2}
     async with costs_nothing(own_world):
         await own_world.end(other)
-        await says(own_world, "1 node takes chunks")
+        await says(own_world, "1 node stores chunks")
         for verb in ("health", "doctor", "status"):
             await advises(own_world, advice.START, verb)
             said = (await own_world.run(verb))[1]
             assert "settings copies" not in said and "made up for" not in said
-        await says(own_world, "files fit in the cluster, with 1 of 2 copies", "status")
+        await says(own_world, "of files, with 1 of 2 copies", "status")
         (invite,) = await advises(own_world, advice.REPLACE)
         if comes_back:
             await own_world.start("n2")
@@ -232,7 +232,7 @@ async def test_a_single_node_grows_as_it_is_advised(own_world):
         await says(own_world, "HEALTHY")
     for command in await advises(own_world, advice.KEEP_SHEET, "doctor"):
         await types(own_world, command)
-    await says(own_world, "it is in a safe place", "doctor")
+    await says(own_world, "the sheet is in a safe place", "doctor")
     (invite,) = await advises(own_world, advice.ADD_TWO, "doctor")
     async with costs_nothing(own_world):
         await joins(own_world, await types(own_world, invite))
@@ -584,12 +584,12 @@ async def test_a_vault_holds_what_the_cluster_orders_away(own_world, monkeypatch
     assert said.endswith(str(settings))
     settings.write_text(without + 'hold = "30d"\n')
     vault = await own_world.start("n2")
-    await says(own_world, "stays restorable for 30 d", "doctor", node=vault)
+    await says(own_world, "can be restored for 30 d", "doctor", node=vault)
     await says(own_world, "2 nodes", "status")
     await types(own_world, f"dfs-core layout set {vault.node_id.short} --capacity 3G")
     (fit,) = await advises(own_world, advice.FIT_CAPACITY, "status", at=vault)
     await types(own_world, fit)
-    await answer_when(vault.status, lambda status: "the layout counts on" not in str(status.alarms))
+    await answer_when(vault.status, lambda status: "the layout expects" not in str(status.alarms))
     with monkeypatch.context() as patch:
         full = Usage(1, 1, 2, 0, held_chunks=1, held_bytes=1)
         patch.setattr(HoldingStore, "usage", AsyncMock(return_value=full))

@@ -222,7 +222,7 @@ def test_forcing_requires_the_complete_list_of_lost_nodes_and_consent(tmp_path):
             await cluster.kill(place, silently=False)
         with pytest.raises(InvalidInput, match=f"--destroyed {str(third.node_id)[:12]}$"):
             forced(cluster, survivor, [second])
-        with pytest.raises(InvalidInput, match="is not another voter"):
+        with pytest.raises(InvalidInput, match="does not name another voter"):
             forced(cluster, survivor, [second, vault])
         with pytest.raises(InvalidInput, match="belongs to a vault node"):
             forced(cluster, vault, [second])

@@ -82,9 +82,9 @@ def test_a_one_way_link_failure_is_reported_with_its_direction(tmp_path):
 
         await until_said()
         cluster.network.cut(one.node_id, two.node_id)
-        await until_said(f"{names[1]} does not hear {names[0]}, though {names[0]} hears {names[1]}")
+        await until_said(f"{names[1]} receives nothing from {names[0]}, though the other direction works")
         first, second = sorted(names[:2])
-        await until_said(f"{first} and {second} do not hear each other, though both are up")
+        await until_said(f"{first} and {second} cannot reach each other, though both are up")
         cluster.network.heal()
         await until_said()
 

@@ -121,7 +121,7 @@ class TakesTheCommitIndexForEntriesOfItsOwn(Raft):
 class AppendsBehindAnything(Raft):
     """Without: an entry fits only behind the entry that its leader has before it."""
 
-    def _fits(self, message: AppendEntries) -> bool:
+    def _previous_matches(self, message: AppendEntries) -> bool:
         return message.previous_index <= self._log.last_index
 
 
@@ -179,7 +179,7 @@ class VotesWithoutWhatItHasLost(Raft):
 class BelievesItsOldTerm(Raft):
     """Without: a node that has lost entries goes on in a later term than those of all whom it meets."""
 
-    def _meet(self, term: int, now: float) -> None:
+    def _skip_term(self, term: int, now: float) -> None:
         pass
 
 

@@ -77,7 +77,7 @@ def test_a_node_with_a_rolled_back_disk_is_refused_and_does_not_vote(tmp_path, m
         shutil.rmtree(back.folder)
         shutil.copytree(tmp_path / "copy", back.folder)
         await cluster.start(back)
-        await refused_by(cluster, back, [first, second], "another process has run as start")
+        await refused_by(cluster, back, [first, second], "another process has run as incarnation")
         await cluster.stop(back)
         await cluster.start(back)  # the start number is new, but the log is still the old one
         await refused_by(cluster, back, [first, second], "its log ends at")
@@ -101,7 +101,7 @@ def test_of_two_processes_with_one_identity_only_the_later_start_keeps_its_links
         await cluster.start(original)
         await cluster.until(lambda: alive(first, original) and alive(second, original), "the node is back again", 20.0)
         clone = cluster.copy_of(original, tmp_path / "copy", 9)
-        for why in ("was met before", "another process has run"):  # each start has the next number
+        for why in ("was seen before", "another process has run"):  # each start has the next number
             await cluster.start(clone)
             await refused_by(cluster, clone, [], why)
             assert alive(first, original) and alive(second, original)
@@ -193,7 +193,7 @@ def test_a_folder_that_moved_waits_for_no_removed_node_and_no_laptop_that_sleeps
 
 @pytest.mark.parametrize(
     ("rule", "names"),
-    [("StartCounter.why_older", DATABASES), ("stamp_of", ("",))],
+    [("StartCounter.why_rolled_back", DATABASES), ("stamp_of", ("",))],
     ids=["notes in other files", "copied folders"],
 )
 def test_without_each_rule_two_nodes_decide_without_what_was_acknowledged(tmp_path, monkeypatch, rule, names):

@@ -29,9 +29,9 @@ def from_service(setpriv: str, command: str, patience_s: float = 5.0) -> str:
 
 def test_a_service_says_why_a_mail_command_may_have_failed(setpriv):
     """Exim ends with an error, and Postfix tries again for ever."""
-    assert "add only the address" in from_service(setpriv, "false")
+    assert "add the plain mail address" in from_service(setpriv, "false")
     said = from_service(setpriv, "sleep 60", patience_s=0.1)
-    assert "no answer" in said and "add only the address" in said
+    assert "no response" in said and "add the plain mail address" in said
 
 
 async def test_a_service_can_use_msmtp(setpriv, msmtp):

@@ -43,17 +43,17 @@ def test_a_service_runs_the_node_and_keeps_folders_the_same_until_it_is_removed(
         assert json.loads(systemd.ok("status", "--json"))["name"] == "attic"
         state = json.loads(systemd.ok("service", "status", "--json"))
         assert (state["state"], state["at_boot"]) == ("active", True)
-        assert b"dfs starts with this machine" in systemd.run("doctor").stdout
+        assert b"dfs starts at boot" in systemd.run("doctor").stdout
 
         assert b"log in" not in systemd.run("folder", "add", folder).stderr
         store("first")
         (unit,) = (tmp_path / "systemd/user").glob("dfs-folders*")
         assert f"--user enable {unit.name}" in (tmp_path / "calls").read_text()
-        assert b"keeps 1 folder the same" in systemd.ok("service", "install"), "both are started again"
+        assert b"syncs 1 folder" in systemd.ok("service", "install"), "both are started again"
         store("second")
     finally:
         removed = systemd.ok("service", "remove")
-    assert b"are no longer kept the same" in removed and b"the node's data stays" in removed
+    assert b"are no longer synced" in removed and b"the node's data is kept" in removed
     assert systemd.run("folder", "list").returncode == systemd.run("service", "status").returncode == 13
     assert not unit.exists() and not (tmp_path / "systemd/user/dfs.service").exists()
     assert (tmp_path / "home/node/marker").exists()

@@ -60,7 +60,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.press("r")
     terminal.sees("Retrieve my holiday kill.raw")
     terminal.press("\x15")  # clears the field up to the cursor
-    terminal.sees("a folder or a path")
+    terminal.sees("a directory or a path")
     terminal.press(f"{place}/")
     terminal.sees("writes  /")
     terminal.press("\r")
@@ -94,7 +94,7 @@ def test_a_session_stores_and_retrieves_a_file_kills_a_node_and_leaves_a_cluster
     terminal.press("k")
     assert terminal.leaves() == 0
     assert set(states(home).values()) == {"running"}
-    told = f"go on running; this stops them: .*dfs-core local down --root {home / 'local'}".encode()
+    told = f"are still running; stop with: .*dfs-core local down --root {home / 'local'}".encode()
     assert re.search(told, terminal.raw)
     assert b"Traceback" not in terminal.raw
 

@@ -73,7 +73,7 @@ async def test_nodes_and_clients_of_both_versions_work_in_one_cluster(program, t
         cli.ok("store", "-r", source, "--links", "keep", node="n1")
         given = ("access", "create", "web", "--key-id", "minioadmin", "--secret-file", "-")
         refused = cli.run(*given, "--data-dir", new.node("n1").data_dir, given=b"secret")
-        assert b"an older dfs, which does not know this" in refused.stderr
+        assert b"an older dfs, which lacks this feature" in refused.stderr
 
     async def join_vault(place: Path) -> None:
         """A new one joins through an old node, and runs to the end."""

@@ -382,7 +382,7 @@ class MemoryDoor:
         for task in list(self._tasks):
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await asyncio.gather(*(link.close("the node stops") for link in list(self._links)))
+        await asyncio.gather(*(link.close("the node is stopping") for link in list(self._links)))
 
 
 def _link(wire: Wire, welcome: Welcome, **other_end: Any) -> Link:

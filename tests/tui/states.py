@@ -15,8 +15,8 @@ WHY = "no node could be started: port 3000 is taken by another program; free it,
 NAS = "nas.lan:3000"
 AWAY = "nas.lan:3000: no connection within 3 s"
 REFUSED = (
-    "/data/operator is not an operator's folder (No such file or directory): make one with 'dfs-core join' and a "
-    "line from 'dfs-core invite --role operator'"
+    "/data/operator is not an operator directory (No such file or directory): create one with 'dfs-core join' and an "
+    "invitation from 'dfs-core invite --role operator'"
 )
 
 
@@ -142,7 +142,7 @@ async def _transfers(drive, keep):
     tell(events.TransferReported("n1", replace(moving, bytes_copied=130 * mib)))
     why = (
         "n2: chunk 5f0c71aa93de is on no reachable node (n2 no link to it; n3 no link to it). "
-        "What arrived is kept; start the missing nodes, then R continues"
+        "Downloaded data is kept; start the missing nodes, then R resumes"
     )
     tell(events.TransferEnded("own/45", TransferState.DONE))
     tell(events.TransferEnded("own/5", TransferState.FAILED, why))

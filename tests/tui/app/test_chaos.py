@@ -66,12 +66,12 @@ async def test_a_suspended_node_becomes_suspect_and_continues(drive):
     await drive.until(lambda: frozen(drive) == {"n4"})
     assert drive.cluster.nodes["n4"].state is RUNNING, "its process is there"
     await drive.press("t")
-    await drive.sees("n4 does not answer")
+    await drive.sees("n4 is not responding")
     await drive.until(lambda: not frozen(drive))
     await drive.sees("n4 is up again")
     await drive.press("at")
     await drive.sees("kill -STOP")
-    await drive.sees("n4 continues")
+    await drive.sees("n4 has resumed")
 
 
 @pytest.mark.parametrize("ending", ["stop", "leave"])

@@ -65,7 +65,7 @@ async def test_quitting_warns_about_a_running_change_of_keys(monkeypatch):
         await drive.press("4", "ctrl+d", "d")
         await drive.until(lambda: bool(drive.app.bridge.steps.changing))
         await drive.press("w", "enter")
-        assert "still runs; z undoes it afterwards. Wait for it" in drive.message
+        assert "is still running; press z when it is done. Wait for it" in drive.message
         assert "nodes 5/5" in drive.text
         await drive.press("q")
         assert "Keys are still being changed." in drive.text
@@ -180,7 +180,7 @@ async def test_while_reconnecting_other_keys_work_and_escape_clears_a_filter_fir
         await drive.press("2", "h")
         assert "History works in" in drive.message
         await drive.press("s")
-        assert "No node answers, so nothing can be stored now" in drive.message
+        assert "No node is reachable, so nothing can be stored now" in drive.message
         drive.app.lists.filter_by("n3")
         await drive.press("escape")
         assert not drive.app.pane.main_table().filter

@@ -64,18 +64,18 @@ def test_a_command_line_is_parsed_as(typed, verb, words):
         ("", "Type a command"),
         (":", "Type a command"),
         ("fly", "no command 'fly'"),
-        ("workers halt scrub", "not 'halt'"),
+        ("workers halt scrub", "Unknown worker action 'halt'"),
         ("peers ban n1", "with two nodes"),
         ("peers shun n1 n2", "disconnect, ban, allow"),
         ("s", "did you mean store or sort or scrub"),
         ("node", "node ACTION [NODE ...]"),
         ("node bake n1", "not 'bake'"),
-        ("node add tea --port", "What follows '--port'?"),
+        ("node add tea --port", "'--port' needs a value"),
         ("node add --join dfs1-abc", "secret"),
         ("node add --invitation dfs1-abc", "secret"),
-        ("node add tea cup", "What is 'cup'?"),
-        ("node add --colour red", "What is '--colour'?"),
-        ("node add --port x", "A port is a number"),
+        ("node add tea cup", "Unexpected 'cup'"),
+        ("node add --colour red", "Unexpected '--colour'"),
+        ("node add --port x", "The port must be a number"),
         ("quit now", "takes no arguments"),
         ("sort", "sort COLUMN"),
         ("attach", "attach PLACE"),
@@ -242,7 +242,7 @@ def test_fields_of_a_command_round_trip():
 
 def test_an_invalid_port_or_size_is_refused():
     for port in ("x", "-1", "74 21", "0", "³"):
-        troubles = {"port": "a port is a number, like 7421"}
+        troubles = {"port": "the port must be a number, like 7421"}
         assert read_fields({"port": port, "name": "tea"}) == (NewNode("tea"), troubles)
     for size in ("lots", "5 parsecs", "-3G", "0"):
         assert read_fields({"capacity": size})[1].keys() == {"capacity"}, size

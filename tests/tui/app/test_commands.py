@@ -71,7 +71,7 @@ async def test_commands_limit_repair_and_verify_a_key(drive):
     await drive.command("repair 80M")
     await drive.sees("Repair is limited to 80.0 MiB/s")
     await drive.command("repair fast")
-    await drive.sees("not 'fast'")
+    await drive.sees("'fast' is not a rate")
     key = sorted(drive.cluster.keys)[2]
     await drive.command(f"verify {key}")
     await drive.sees(f"{key}: 468 good copies of 156 chunks")
@@ -91,7 +91,9 @@ async def test_a_command_accepts_a_pattern_of_keys_and_a_target(tmp_path, drive)
     assert (tmp_path / "here.bin").exists()
     (tmp_path / "here.bin").write_text("mine")
     await drive.command(f"retrieve {small} to {tmp_path / 'here.bin'} --if-exists replace")
-    await drive.until(lambda: any("replacing what was" in line.text for line in drive.app.bridge.log.lines.values()))
+    await drive.until(
+        lambda: any("replacing the existing" in line.text for line in drive.app.bridge.log.lines.values())
+    )
     assert (tmp_path / "here.bin").read_text() != "mine"
     await drive.command("retrieve photos/* --if-exists skip")
     await drive.sees("[skip]")
@@ -126,12 +128,12 @@ async def test_up_starts_stopped_nodes_and_adds_missing_ones(drive):
     drive.cluster.kill("n2")
     await drive.pass_time(1.0)
     await drive.command("up 7")
-    await drive.until(lambda: "n2, n6, n7 run now" in drive.app.bridge.log.text)
+    await drive.until(lambda: "n2, n6, n7 are now running" in drive.app.bridge.log.text)
     await drive.sees("nodes 7/7")
     await drive.command("up 2")
-    await drive.sees("7 nodes run already; ':node stop'")
+    await drive.sees("7 nodes are already running; ':node stop'")
     await drive.command("up 70")
-    await drive.sees("up to 9 on one machine")
+    await drive.sees("(at most 9)")
 
 
 async def to_activity(drive: Drive, line: str) -> None:
@@ -178,7 +180,7 @@ async def test_an_action_that_cannot_be_repeated_shows_the_reason(drive):
     await drive.press("4", "space", "space", "ctrl+d", "d")
     await to_activity(drive, "dfs-core rm")
     await drive.press("r")
-    assert "It was several keys" in drive.message
+    assert "To repeat it, mark the keys" in drive.message
     drive.app.read_only = True
     await drive.press("r")
     assert "--read-only" in drive.message

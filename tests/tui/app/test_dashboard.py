@@ -72,7 +72,7 @@ async def test_the_action_that_is_chosen_in_the_help_is_done(drive):
     await drive.press("question_mark")
     await drive.filter("store files")
     await drive.press("enter")
-    await drive.sees("A file or a folder")
+    await drive.sees("Type the path of a file or directory")
 
 
 async def test_only_an_unbound_letter_shows_a_hint(drive):

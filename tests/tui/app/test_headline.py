@@ -75,7 +75,7 @@ def test_an_invalid_comparison_is_explained():
     keys = index_of(entry("a", 3))
     keys.show(filters.parse("a size>big"), WALL_S)
     found = said(keys_empty(picture_of(healthy(), keys)))
-    assert "size>big was looked for in names.\nComparisons are written size>1g" in found
+    assert "size>big was treated as part of a name.\nComparisons are written size>1g" in found
 
 
 def test_with_more_keys_than_are_counted_the_copies_of_chunks_are_shown():

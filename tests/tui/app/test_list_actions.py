@@ -183,7 +183,7 @@ async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_o
     await drive.sees("Drain n2 and n3?")
     await drive.press("escape", "ctrl+d")
     await drive.sees("Remove n2?")
-    assert "After it, n3 is asked for." in drive.text
+    assert "Next, you will be asked about n3." in drive.text
     await drive.press("enter")
     assert "n2" in drive.cluster.nodes
     await drive.enter("n2")
@@ -195,10 +195,10 @@ async def test_several_nodes_are_drained_after_one_question_and_removed_one_by_o
 
 async def test_an_action_on_marked_links_names_all_of_them(drive):
     await drive.press("3", "space", "space", "D")
-    assert "Disconnect 2 links?" in drive.text
+    assert "Drop 2 connections?" in drive.text
     assert "n1>n2, n1>n3" in drive.text
     await drive.press("escape", "B")
-    assert "Ban on 2 links?" in drive.text
+    assert "Ban 2 connections?" in drive.text
     await drive.press("B")
     await drive.until(lambda: len(drive.cluster.nodes["n1"].bans) == 2)
     assert "marked" not in drive.text
@@ -338,10 +338,10 @@ async def test_the_format_of_times_can_be_changed_and_a_mark_stays_visible(drive
     await drive.look()
     await drive.press("6", "m")
     assert "mark " in drive.text
-    for said in ("date and time", "how long ago", "no times", "the time of day"):
+    for said in ("date and time", "the age of each line", "no times", "the time of day"):
         await drive.press("t")
         assert f"The log shows {said}." in drive.message
-        assert ("2 min " in drive.text) == (said == "how long ago")
+        assert ("2 min " in drive.text) == (said == "the age of each line")
     await drive.filter("nowhere")
     assert "before" not in drive.text
     assert "mark " in drive.text
@@ -365,7 +365,7 @@ async def test_the_shown_log_lines_can_be_exported(tmp_path, drive):
     assert written.read_text(encoding="utf-8").endswith("INFO    n2 pears\n")
     await drive.filter("nothing")
     await drive.press("ctrl+s")
-    assert "no line to write" in drive.message
+    assert "no lines to save" in drive.message
 
 
 async def test_enter_on_the_timeline_opens_the_log_at_that_time(drive):

@@ -144,7 +144,7 @@ async def test_the_dashboard_survives_sample_pictures_that_cannot_be_written(tmp
     async with dashboard(state=tmp_path / "state.json", keys=0, nodes=3) as drive:
         await drive.sees("First minute 1/6")
         await drive.press("s", "enter")
-        await drive.sees("No practice pictures: No space left on device")
+        await drive.sees("Cannot create the practice pictures: No space left on device")
 
 
 async def test_sample_pictures_do_not_count_as_unstored_changes(tmp_path, monkeypatch):

@@ -62,10 +62,10 @@ async def test_an_action_with_a_key_is_repeated_by_its_command(act, verb, words)
 @pytest.mark.parametrize(
     ("act", "why"),
     [
-        (lambda bridge: bridge.files.remove([KEY, "other"]), "mark them"),
+        (lambda bridge: bridge.files.remove([KEY, "other"]), "mark the keys"),
         (lambda bridge: bridge.files.restore(KEY, 3), "h on a key"),
         (lambda bridge: nodes.bring_up(bridge, [], 1), ":up 3"),
-        (lambda bridge: bridge.files.share(KEY), "no key for this"),
+        (lambda bridge: bridge.files.share(KEY), "cannot be repeated here"),
     ],
 )
 async def test_an_action_without_a_command_says_what_to_do(act, why):
@@ -86,7 +86,7 @@ def test_an_upload_is_repeated_with_its_folder_and_its_excludes(monkeypatch):
     left_out = Excluded(("*.tmp",), caches=True)
     command, excluded = understood(storing(["/a/b", "/a/c"], "x", origin="/a", excluded=left_out)).without_exclusions()
     assert (command.parted("as"), excluded) == ((("/a",), "x/"), left_out)
-    assert "several places" in storing(["/a/b", "/c/d"])
+    assert "several paths" in storing(["/a/b", "/c/d"])
 
 
 @pytest.mark.parametrize(

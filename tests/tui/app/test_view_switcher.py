@@ -88,7 +88,7 @@ async def test_a_dead_node_is_started_from_any_view(drive):
         drive.cluster.kill(name)
     await drive.pass_time(0.5)
     await drive.press("S")
-    assert "n1 runs already, and n3 and n4 do not: select the one to start" in drive.message
+    assert "n1 is already running; select one of n3 and n4 to start" in drive.message
     await drive.press("1", "j", "j", "j", "5", "S")
     await drive.until(lambda: drive.cluster.nodes["n4"].state is ProcessState.RUNNING)
     assert drive.cluster.nodes["n3"].state is ProcessState.KILLED

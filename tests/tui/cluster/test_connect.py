@@ -46,8 +46,8 @@ async def test_a_data_directory_a_socket_and_a_recording_can_be_reached(tmp_path
         ("/no/such/place", "there is nothing at /no/such/place"),
         ("{folder}", "no node runs with its data in {folder}; 'dfs-core node --data-dir D' starts one"),
         ("{folder}/file", "no node listens at {folder}/file"),
-        ("somewhere", "not an operator's folder"),
-        ("localhost:1", "make one with 'dfs-core join'"),
+        ("somewhere", "not an operator directory"),
+        ("localhost:1", "create one with 'dfs-core join'"),
     ],
 )
 async def test_a_location_without_a_running_node_is_refused_with_the_reason(place, said, tmp_path):

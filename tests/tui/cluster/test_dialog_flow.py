@@ -18,7 +18,7 @@ async def test_the_lists_and_the_clock_go_on_behind_a_question(drive):
     await drive.press("j", "j", "K")
     await drive.sees("Kill n3?")
     await drive.press("enter")
-    assert "Enter is no answer here: press k" in drive.text
+    assert "Enter does not confirm: press k" in drive.text
     drive.cluster.kill("n1")
     await drive.sees("nodes 4/5")
     drive.cluster.add()
@@ -86,7 +86,7 @@ FIELD, COMMAND = ("slash", "d", "o"), ("j",)
         (FIELD, "2", "D", '"Drain n1?" did not open, because you'),
         (COMMAND, "2", "ctrl+d", "Remove n1?"),
         (FIELD, "4", "h", "History of"),
-        (COMMAND, "4", "l", "':open' asks"),
+        (COMMAND, "4", "l", "':open' to confirm"),
     ],
 )
 async def test_a_question_does_not_open_while_something_else_is_typed(typed, view, key, said, held, drive):

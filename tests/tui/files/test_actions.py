@@ -118,9 +118,9 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.press("4")
         drive.app.keys.pane.table.select("photos/")
         await drive.press("N")
-        await drive.sees("they survive the loss of one node")
+        await drive.sees("files survive the loss of one node")
         await drive.enter("2")
-        await drive.sees("become free")
+        await drive.sees("freed")
         assert not drive.cluster.copies_chosen
         await drive.press("c")
         await drive.sees("photos is now set to 2 copies")
@@ -128,7 +128,7 @@ async def test_changing_the_copies_of_a_folder_shows_the_cost_first():
         await drive.sees("target  2  set here")
         assert [drive.app.transfers.free_space(key)[0] for key in ("photos/new", "new")] == [2, 3]
         await drive.command("copies photos --default")
-        await drive.sees("With 3, they survive the loss of 2")
+        await drive.sees("With 3, files survive the loss of 2")
         await drive.press("c")
         await drive.until(lambda: not drive.cluster.copies_chosen)
 
@@ -298,7 +298,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
         moment = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(newest.stored_ms / 1000 - 1))
         await drive.press("4", "a")
         await drive.type("soon")
-        assert "invalid moment" in drive.text
+        assert "invalid time" in drive.text
         await drive.press("enter")
         await drive.clear()
         await drive.type("2d")
@@ -318,7 +318,7 @@ async def test_the_keys_of_an_earlier_point_in_time_are_listed_and_retrieved(tmp
             await drive.press("escape")
         assert "These are the current keys" in drive.message
         assert (drive.app.view_name, "as of" in drive.text) == ("keys", False)
-        for line, said in (("at nonsense", "invalid moment"), ("at 1999-01-01", "No files existed at that time")):
+        for line, said in (("at nonsense", "invalid time"), ("at 1999-01-01", "No files existed at that time")):
             await drive.command(line)
             await drive.sees(said)
         await drive.sees("may be missing: their versions have expired")

@@ -119,12 +119,12 @@ async def test_both_folders_are_synced_after_a_preview(world, here):
         for path in here.iterdir():
             path.unlink()
         await drive.press("ctrl+s", "x")
-        await drive.sees("is empty, as if a")
+        await drive.sees("is empty; perhaps")
         await drive.press("enter")
         await drive.sees("Continue the sync?")
         assert await world.names() == ["mine", "theirs"]
         await drive.press("y")
-        await told(drive, "removed from the store 2 files")
+        await told(drive, "removed from the cluster 2 files")
         assert await world.names() == []
 
 
@@ -183,7 +183,7 @@ async def test_shortcuts_for_cluster_files_do_nothing_in_the_local_pane(here):
         await drive.press("4", "m")
         await drive.sees("This machine")
         await drive.press("ctrl+d")
-        assert "Delete is for files of the store: tab goes there." in drive.text
+        assert "Delete works on files in the cluster: tab switches there." in drive.text
         await drive.press("g", "j", "c")
         await drive.sees("There is no file to copy.")
         assert len(drive.app.screen_stack) == 1

@@ -163,7 +163,7 @@ def test_rows_are_computed_again_for_a_new_width_or_new_lines():
 
 
 def test_a_cluster_event_reported_by_several_nodes_is_listed_once():
-    told = [Noted(Level.INFO, "people were told: AT RISK", node, WALL_S - 60) for node in ("n1", "n2", "n3")]
+    told = [Noted(Level.INFO, "alert sent: AT RISK", node, WALL_S - 60) for node in ("n1", "n2", "n3")]
     log = log_of(*told[:2])
     log.add([told[2], Noted(Level.INFO, told[0].text, "n1", WALL_S)], WALL_S)
     assert [line.wall_s for line in log.lines.values()] == [WALL_S - 60, WALL_S]

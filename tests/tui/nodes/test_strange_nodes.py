@@ -70,7 +70,7 @@ async def refusal(source, clock, reason):
     ("behave", "reason"),
     [
         (_silent, "accepts the connection but does not answer"),
-        (_babbling, "that is no node of dfs"),
+        (_babbling, "it is not a dfs node"),
         (_of_another_version, "upgrade the older of the two"),
         (_hanging_up, "closed the connection"),
     ],
@@ -98,7 +98,7 @@ def operators_folder(folder):
     ("behave", "identity", "denied", "reason"),
     [
         (_silent, NODE, False, "but does not answer"),
-        (_babbling, NODE, False, "that is no node of dfs"),
+        (_babbling, NODE, False, "it is not a dfs node"),
         (_of_another_version, NODE, False, "upgrade the older of the two"),
         (_hanging_up, NODE, True, "it may not know this operator"),
         (_silent, STRANGER, True, "belongs to another cluster"),

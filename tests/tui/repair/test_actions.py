@@ -248,7 +248,7 @@ async def test_a_synced_folder_is_listed_as_an_ongoing_transfer(drive):
     assert "the disk is full" in drive.text
     await drive.press("enter")
     assert "/srv/photos" in drive.text
-    assert "to the store" in drive.text
+    assert "to the cluster" in drive.text
 
 
 async def test_freeing_space_can_be_limited_to_what_loses_no_file(drive):

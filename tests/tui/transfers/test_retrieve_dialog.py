@@ -26,7 +26,7 @@ async def test_a_target_can_be_pasted_or_completed_and_is_never_empty():
         dialog.app.post_message(events.Paste("sub/\n"))
         await dialog.sees("writes  /home/me/sub/")
         await dialog.press("ctrl+u", "enter")
-        assert "a folder or a path" in dialog.text
+        assert "a directory or a path" in dialog.text
         assert dialog.app.answers == []
         await dialog.write("/home/me/do")
         await dialog.press("tab")

@@ -246,7 +246,7 @@ ID, CHUNK = "ab" * 32, "cd" * 32
         (RETRIEVE, KeyNotFound("a"), ("'a'", "has been removed", "Nothing was written")),
         (RETRIEVE, VersionNotFound("a", 3), ("no version 3", "h shows")),
         (RETRIEVE, ChunkCorrupt(CHUNK, f"every node ({ID[:12]})"), (CHUNK[:12], "damaged", "(n2)", "Nothing was")),
-        (RETRIEVE, ChunkNotFound(CHUNK), (CHUNK[:12], "held by no node", "h has older versions")),
+        (RETRIEVE, ChunkNotFound(CHUNK), (CHUNK[:12], "any reachable node", "h has older versions")),
         (RETRIEVE, IntegrityError("it does not hash to b3"), ("does not hash", "R retrieves it again")),
         (RETRIEVE, FileUnusable("/dl", "Read-only file system"), ("/dl: Read-only", "r for another destination")),
         (

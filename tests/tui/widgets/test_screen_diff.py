@@ -133,7 +133,7 @@ async def test_a_letter_of_a_filter_takes_few_bytes(painted):
 async def test_a_shortcut_repairs_a_screen_that_another_program_wrote_to(keys, seen, painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:
-        drive.app.painting = terminals.painting
+        drive.app.screen_diff = terminals.painting
         await drive.press(*keys)
         await drive.until(lambda: terminals.shows(seen))
         whole, short = terminals.screens
@@ -147,7 +147,7 @@ async def test_a_shortcut_repairs_a_screen_that_another_program_wrote_to(keys, s
 async def test_a_window_that_shrinks_briefly_is_repainted(painted):
     terminals = painted(120, 36)
     async with dashboard(paints=True) as drive:
-        drive.app.painting = terminals.painting
+        drive.app.screen_diff = terminals.painting
         await drive.until(lambda: terminals.shows("HEALTHY"))
         whole, short = terminals.screens
         short.erase_in_display(2)

@@ -125,8 +125,8 @@ async def test_a_version_is_compared_with_the_next_older_or_the_marked_one():
 async def test_only_an_older_version_can_be_restored():
     async with shown(dialog_of) as dialog:
         await dialog.press("R")
-        assert "current version already" in dialog.text
+        assert "already the current version" in dialog.text
         await dialog.press("j", "R")
-        assert "This is a removal" in dialog.text
+        assert "This entry is a deletion" in dialog.text
         await dialog.press("j", "R")
         assert dialog.app.answers == [VersionRequest("restore", VERSIONS[2])]

@@ -41,8 +41,8 @@ async def test_reimport_copies_source_changes_and_keeps_local_changes(import_fro
         assert ended.code == 0
         after = await versions(here)
         assert dict(after.items() - before.items()).keys() == {"f/changed there", "f/new"}
-        assert "2 copied (10 B), 1 were here already, 4 stay as they are here" in ended.out
-        assert "deleted: was deleted here" in ended.err
+        assert "2 copied (10 B), 1 already imported, 4 skipped because of local changes" in ended.out
+        assert "deleted: was deleted locally" in ended.err
         assert (await import_from(there, "s3://bucket", "--replace")).code == 0
         replaced = dict((await versions(here)).items() - after.items())
         assert replaced.keys() == {"f/changed here", "f/deleted", "f/own", "f/replaced by another"}
@@ -77,7 +77,7 @@ async def test_unsupported_items_are_listed_before_anything_is_copied(import_fro
         service.objects.update({"a//b": b"", "tab\tx": b"", **{f"old/{number}": b"x" for number in range(3)}})
         service.archived = "old/"
         ended = await import_from(service, "s3://bucket")
-    assert ended.code == 1 and "3 objects cannot come: archived there" in ended.err
+    assert ended.code == 1 and "3 objects cannot be imported, such as old/0: archived" in ended.err
     assert {entry.key async for entry in world.client.keys("f/")} == {"f/a/.‛/b", "f/tab\tx"}
 
 

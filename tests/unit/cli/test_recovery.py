@@ -129,7 +129,7 @@ def test_force_quorum_explains_its_effect_and_asks(run, tmp_path, monkeypatch, t
         asked.append((folder, destroyed, agree(PLAN)))
         return ForceResult(PLAN)
 
-    monkeypatch.setattr(force_quorum, "force_majority", force)
+    monkeypatch.setattr(force_quorum, "force_quorum", force)
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
     named = ("--destroyed", "6c6c", "--destroyed", "66")
     done = run("recovery", "force-quorum", "--data-dir", str(tmp_path), *named, *options)
@@ -142,7 +142,7 @@ def test_force_quorum_explains_its_effect_and_asks(run, tmp_path, monkeypatch, t
 
 
 def test_force_quorum_reports_that_it_completes_an_earlier_call(run, tmp_path, monkeypatch):
-    monkeypatch.setattr(force_quorum, "force_majority", lambda folder, destroyed, **_: ForceResult(None))
+    monkeypatch.setattr(force_quorum, "force_quorum", lambda folder, destroyed, **_: ForceResult(None))
     assert "that was interrupted" in run("recovery", "force-quorum", "--data-dir", str(tmp_path)).out
 
 

@@ -47,7 +47,7 @@ def test_a_closed_client_and_a_wrong_key_raise_clear_errors(control):
         for call in (client.retrieve, client.stat, client.remove, lambda key: client.store(key, b""), client.page_keys):
             with pytest.raises(TypeError, match=r"str\b.*, not .*photos"):
                 call(Path("photos/1"))
-        with pytest.raises(TypeError, match=r"'target' is a str|a key is a str"):
+        with pytest.raises(TypeError, match=r"'target' is a str|a key must be a str"):
             client.copy("photos/1", 5)
         assert client.retrieve("photos/1") == b"one"
     client.close()

@@ -59,7 +59,7 @@ async def test_condemned_chunks_are_deleted_in_log_order_and_the_fence_follows(h
 async def test_a_request_with_a_later_index_waits_briefly_until_the_fence_is_durable_there(holder):
     await holder.store.put(OF_TEA, TEA)
     async with beside(holder.fence.run()):
-        with pytest.raises(FenceBehind, match="up to log index 0, not yet up to 5"):
+        with pytest.raises(FenceBehind, match="up to log index 0, but not yet up to 5"):
             await holder.fence.reach(5)
         holder.source.condemn(5, OF_TEA)
         await holder.fence.reach(5)

@@ -170,7 +170,7 @@ async def test_an_installation_interrupted_between_catalog_and_log_is_finished(t
         log, applier = LogStore(home / "log.sqlite"), Applier(home / "catalog.sqlite")
         if crash == 0:
             applier.install(home / INCOMING_NAME)  # and then the power goes
-            with pytest.raises(StoreError, match="not as it was left"):
+            with pytest.raises(StoreError, match="were lost or replaced"):
                 log.load(applier.applied_index)
         finish_incoming(home, log, applier)
         assert log.load(applier.applied_index).first_index == applier.applied_index + 1

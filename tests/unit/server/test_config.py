@@ -113,5 +113,5 @@ def test_a_lost_or_damaged_file_does_not_make_the_node_listen_on_all_interfaces(
 
 def test_a_damaged_file_without_a_copy_is_an_error_that_names_it(tmp_path):
     make_odd(tmp_path / "node.toml", "a pipe")
-    with pytest.raises(ConfigError, match=r"/node\.toml: it is no file, but a pipe"):
+    with pytest.raises(ConfigError, match=r"/node\.toml: it is a pipe, not a regular file"):
         NodeConfig.load(tmp_path)

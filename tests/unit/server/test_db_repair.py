@@ -170,7 +170,7 @@ def test_a_missing_catalog_whose_entries_were_compacted_must_come_from_another_n
 def test_an_impossibly_high_term_counts_as_damage(folder):
     log = LogStore(folder / "log.sqlite")
     log.save(HardState(3 + TERM_JUMP_MAX, None), [])
-    with pytest.raises(FileDamaged, match="cannot be"):
+    with pytest.raises(FileDamaged, match="impossibly high"):
         log.load(4)
     log.close()
 
@@ -266,7 +266,7 @@ async def test_a_node_that_agrees_with_the_others_or_most_of_them_reads_no_rows(
 
 
 async def test_a_node_that_differs_from_most_others_is_wrong_and_if_a_rebuild_does_not_help_its_log_differs(bench):
-    with pytest.raises(FileDamaged, match="2 nodes have other rows after log entry 7"):
+    with pytest.raises(FileDamaged, match="2 nodes have different rows after log entry 7"):
         await bench.told(b"x", b"x")
     (alarm,) = await bench.told(b"x", b"x", index=8)
     assert "on one side only" in alarm

@@ -144,7 +144,7 @@ def test_members_and_operators_are_found_by_the_start_of_their_id():
     who = removal(others=[member(THIRD, "vault")])
     assert who.named(OTHER.short) == OTHER
     assert who.named(str(OPERATOR).upper()) == OPERATOR
-    with pytest.raises(InvalidInput, match="'0101' may mean 2 members"):
+    with pytest.raises(InvalidInput, match="'0101' matches 2 members"):
         who.named("0101")
     with pytest.raises(InvalidInput, match="no node is called '01'"):
         who.named("01")  # it may be the name of a node that was removed

@@ -217,7 +217,7 @@ async def test_a_full_disk_is_reported_until_there_is_enough_space_again(own_wor
     await recorded(watcher, "no space left for chunks")
     full = "this node has no free space for chunks; new chunks go to other nodes"
     assert await after_a_look() == [full]
-    await status_when(client, lambda status: "no room left for chunks on" in " ".join(status.reasons))
+    await status_when(client, lambda status: "no free space for chunks on" in " ".join(status.reasons))
     store.set_capacity(MIB)
     assert await after_a_look() == [full], "one deleted chunk does not end it"
     store.set_capacity(GIB)

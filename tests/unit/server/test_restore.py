@@ -344,7 +344,7 @@ async def test_the_leader_tests_the_vaults_by_itself_and_every_node_shows_the_re
     await until(lambda: cluster.vault.health.report.vaults.drilled == worker.last)
     assert "could restore all 1 files" in cluster.vault.health.report.vaults.text
     await cluster.vault.hold.update_alarms()
-    await until(lambda: "earlier states since" in cluster.vault.health.report.vaults.text)
+    await until(lambda: "older snapshots back to" in cluster.vault.health.report.vaults.text)
     monkeypatch.setattr(restore_drill, "PERIOD_S", 0.0)
     cluster.vault_chunks.clear()
     assert await worker.step()

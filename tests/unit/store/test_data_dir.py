@@ -212,12 +212,12 @@ def test_a_creation_interrupted_at_any_step_can_be_finished_with_the_same_key(tm
 @pytest.mark.parametrize("step", ["create", "sync_folder"])
 def test_a_creation_goes_on_after_an_error_of_the_disk(path, step):
     disk = FailingDisk(errno.EIO, step)
-    with pytest.raises(StoreError, match="disk fails"):
+    with pytest.raises(StoreError, match="disk is failing"):
         DataFolder.create(path, disk=disk)
     disk.armed = False
     with DataFolder.create(path, disk=disk) as folder:
         disk.armed = True
-        with pytest.raises(StoreError, match="disk fails"):
+        with pytest.raises(StoreError, match="disk is failing"):
             folder.commit(MARKER)
         disk.armed = False
         folder.commit(MARKER)
@@ -339,9 +339,9 @@ def test_reserved_file_names_cannot_be_written_as_documents(made, name):
 def test_a_document_survives_a_write_on_a_full_disk(made):
     (made / "node.toml").write_bytes(b"old")
     with DataFolder.open(made, disk=FailingDisk(errno.ENOSPC, "write")) as folder:
-        with pytest.raises(StoreFull, match="free space"):
+        with pytest.raises(StoreFull, match="free up space"):
             folder.replace_document("node.toml", b"new")
-        with pytest.raises(StoreFull, match="free space"):
+        with pytest.raises(StoreFull, match="free up space"):
             folder.write_secret("secrets", "cluster", b"new")
         assert not folder.has_secret("secrets", "cluster")
     assert (made / "node.toml").read_bytes() == b"old"
@@ -352,7 +352,7 @@ def test_a_document_is_replaced_also_after_a_failed_write(made):
     DataFolder.open(made).close()  # the first start writes, too
     disk = FailingDisk(errno.EIO, "rename")
     with DataFolder.open(made, disk=disk) as folder:
-        with pytest.raises(StoreError, match="disk fails"):
+        with pytest.raises(StoreError, match="disk is failing"):
             folder.replace_document("node.toml", b"one")
         disk.armed = False
         for content in (b"two", b"three"):

@@ -202,7 +202,7 @@ def test_a_message_of_the_maximum_size_passes_and_a_larger_one_is_refused():
     pair.carry()
     (asked,) = pair.got(pair.listener, RequestReceived)
     assert asked.message == AskChunks(bytes(MESSAGE_BYTES_MAX - 100))
-    with pytest.raises(RemoteProtocolError, match="allowed are"):
+    with pytest.raises(RemoteProtocolError, match="bytes, expected"):
         give(pair.listener, encode_header(Kind.MESSAGE, MessageFlag.REQUEST, 3, MESSAGE_BYTES_MAX + 1))
 
 
